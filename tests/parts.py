@@ -53,7 +53,6 @@ SLOW_FILES = {
     "process": "*",
     "releases": "side_by_side stored surface",
     "run": "run",
-    "server": "retention",
     "server/leader": "scheduled_backups",
     "setup": "leaving leaving_slips setup storage unfinished",
     "simulation": "*",

@@ -11,8 +11,10 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from tests.backup.helpers import BEGAN, DAY, OWNER, backup
+from volstore.api.operator.cluster_admin import BackupSchedule
 from volstore.backup import deposit
 from volstore.backup.destinations import DestinationError
+from volstore.server.leader import scheduled_backups
 from volstore.server.leader.scheduled_backups import ScheduledBackups
 
 *OLD, NEW = (f"volstore-20231114-{BEGAN + day * DAY}.snap" for day in range(6))
@@ -89,3 +91,39 @@ async def test_a_program_that_failed_or_was_killed_has_saved_nothing(monkeypatch
         await backups._save()
     saved.assert_not_called()
     assert backups.view() == before
+
+
+@pytest.mark.parametrize(
+    ("leads", "age", "fails", "saved_at"),
+    [
+        (False, 0, False, []),
+        (True, 400, False, [600, 1600]),
+        (True, 5000, False, [100, 1100]),
+        (True, -5000, False, [1000]),
+        (True, 0, True, [1000, 1300, 1600, 1900]),
+    ],
+)
+async def test_only_the_leader_saves_and_it_goes_on_from_the_newest_backup(monkeypatch, leads, age, fails, saved_at):
+    pause, tried = AsyncMock(side_effect=[*range(19), asyncio.CancelledError]), []
+    clock = Mock(time=lambda: 100 * pause.await_count)
+
+    async def program(content):
+        if content:
+            tried.append(clock.time())
+            if fails:
+                raise DestinationError("it is full")
+        return json.dumps({"newest": -age, "problems": ["one is unreadable"]})
+
+    monkeypatch.setattr(scheduled_backups, "asyncio", Mock(sleep=pause, get_running_loop=lambda: clock))
+    monkeypatch.setattr(scheduled_backups, "time", clock)
+    backups = ScheduledBackups(
+        "/to", 1000, DAY, leads=lambda: leads, make=AsyncMock(return_value=CONTENT), saved=Mock(), owner=lambda: OWNER
+    )
+    monkeypatch.setattr(backups, "_run", program)
+    with pytest.raises(asyncio.CancelledError):
+        await backups.run()
+    last = None if not leads else -age if fails else saved_at[-1]
+    assert tried == saved_at
+    assert backups.view() == BackupSchedule(
+        "/to", 1000, DAY, last, "it is full" * fails, ("one is unreadable",) * leads
+    )

@@ -96,3 +96,11 @@ def test_a_file_that_can_not_be_read_stays_and_is_a_problem(address: str, conten
         save(there, day)
     assert pruned(there) == []
     assert "1 backup(s) can't be read" in survey(there, NOW, OWNER).problems()[0]
+
+
+@pytest.mark.parametrize("days", [0, 5])
+def test_a_cluster_without_a_backup_of_its_own_removes_none_of_a_twin_that_runs_beside_it(tmp_path, days):
+    there = destination_at(str(tmp_path))
+    for day in range(days):
+        save(there, day + 1, origin=7)
+    assert pruned(there) == []

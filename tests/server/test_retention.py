@@ -29,6 +29,7 @@ def left(tmp_path: Path) -> list[str]:
     return sorted(path.name for path in (tmp_path / "kept").iterdir())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state_size", [10, 50, 10_000])
 @pytest.mark.parametrize("snapshot_every", [10, 70, 90, 150])
 def test_every_moment_is_kept_for_as_long_as_asked_for(tmp_path: Path, snapshot_every: int, state_size: int) -> None:
@@ -75,3 +76,10 @@ def test_a_snapshot_goes_that_saves_less_work_than_it_takes_room(
 def test_a_node_that_kept_nothing_yet_has_nothing_to_remove(tmp_path: Path) -> None:
     empty = Retention(tmp_path, 100, 100, room=lambda: ROOMY, keys=Keyring(()), key_file=None)
     assert empty.prune(NOW) == 0
+
+
+@pytest.mark.parametrize(("ages", "removed"), [((300, 90, 80), 0), ((300, 200, 90), 0), ((300, 200, 100), 2)])
+def test_the_log_stays_from_the_second_snapshot_before_the_oldest_wanted_moment(tmp_path, ages, removed):
+    files = [file for n, age in enumerate(ages) for file in ((f"{n}a.snap", age, 10), (f"{n}b.segment", age - 1, 10))]
+    retention(tmp_path, *files).prune(NOW)
+    assert left(tmp_path) == [name for name, _, _ in files[removed:]]

@@ -4,13 +4,15 @@ import contextlib
 import errno
 import stat
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from volstore.node.moments import passes
+from volstore.node.moments import passes, snapshots
 from volstore.node.moments.passes import PAUSED, UNCHANGED, read_live
 from volstore.node.moments.surveys import After, Before, _after, _before
 from volstore.node.moments.writers import Writers
+from volstore.node.reconcile.paths import VolumeKey
 
 STILL, CHANGED, UNMARKED = After(False, "", True), After(True, "db", True), After(True, "db", False)
 
@@ -90,3 +92,21 @@ def test_each_changed_file_is_marked_for_the_next_pass(monkeypatch, error, is_ma
     )
     assert _after(_before(watch), watch) == After(True, "b", is_marked)
     assert deeds == ["arm", "tick", "b", "c"]
+
+
+@pytest.mark.parametrize(("before", "after"), [("mount", "mount"), ("", ""), ("mount", ""), ("mount", "another")])
+async def test_a_snapshot_counts_only_if_it_was_mounted_from_the_start_of_the_pass_to_its_end(
+    monkeypatch, before, after
+):
+    table, call = Mock(at=Mock(side_effect=[before, after])), AsyncMock()
+    monkeypatch.setattr(snapshots, "mountinfo", Mock(read=lambda: table))
+    monkeypatch.setattr(snapshots, "_call", call)
+    reading = snapshots.Snapshots({"p": Mock(id="p", why_not="")}, "/base").read(
+        VolumeKey("p", "disk"), AsyncMock(side_effect=str)
+    )
+    if after == "mount":
+        point = await reading
+        assert call.call_args.args[1:] == ("MountBackupSnapshot", {"volume_id": "disk", "target_path": point})
+    else:
+        with pytest.raises(snapshots.NoSnapshot):
+            await reading

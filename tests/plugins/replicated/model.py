@@ -50,10 +50,10 @@ class Host(Model):
             device.unlink()
         self.start()
 
-    def note(self, state=replica_notes.SERVING, content="ext4", **more):
+    def note(self, state=replica_notes.SERVING, content="ext4", copy_id="c1", **more):
         path = replica_notes.path_of(self.machine.run / "replicas", VOLUME)
         path.parent.mkdir(exist_ok=True)
-        note = replica_notes.Note(minor=7800, copy_id="c1", content=content, state=state, **more)
+        note = replica_notes.Note(minor=7800, copy_id=copy_id, content=content, state=state, **more)
         path.write_bytes(msgspec.json.encode(note))
 
     async def provide(self, size=64 * MIB, **more):

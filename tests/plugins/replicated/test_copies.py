@@ -3,6 +3,8 @@
 import asyncio
 import itertools
 import threading
+from contextlib import nullcontext
+from types import SimpleNamespace
 
 import pytest
 
@@ -10,7 +12,7 @@ from tests.plugins.replicated.model import FAILED, FULL, MIB, VOLUME, WORKING
 from volstore.csi.serving import Refusal
 from volstore.plugins.lvm import devices
 from volstore.plugins.lvm.group import POOL
-from volstore.plugins.replicated import POOL_KEY, mappings, pool
+from volstore.plugins.replicated import POOL_KEY, copies, mappings, pool
 from volstore.plugins.replicated.names import names_of
 
 NAMES, COPY = names_of(VOLUME, "c1"), {"volume_id": VOLUME, "copy_id": "c1"}
@@ -154,3 +156,33 @@ async def test_a_backup_reads_a_snapshot_only_of_a_disk_that_stayed_up_to_date(h
             await mounting
     await host.calls["RemoveBackupSnapshots"]({})
     assert ("mount" in host.ran, host.volumes.keys()) == (is_good, {POOL, *NAMES})
+
+
+@pytest.mark.parametrize("fault", ["", "is full", "can't be read", "may lack writes"])
+async def test_a_snapshot_follows_a_sync_and_is_of_a_copy_that_works_and_still_serves(
+    host, tmp_path, monkeypatch, fault
+):
+    made, synced = await host.provide(may_create=True), []
+
+    def sync(point):
+        synced.append((str(point), set(host.volumes)))
+        if fault == "may lack writes":
+            host.note(copy_id="c2")
+
+    monkeypatch.setattr(
+        devices, "mounts_of", lambda device: [SimpleNamespace(point="/staged")] * ("drbd" in device.name)
+    )
+    monkeypatch.setattr(copies, "sync_file_system", sync)
+    host.note()
+    host.disk_states = ["UpToDate/UpToDate"] * 2
+    host.status, host.dead = FULL if fault == "is full" else WORKING, made if fault == "can't be read" else set()
+    with pytest.raises(Refusal, match=fault) if fault else nullcontext():
+        await host.calls["MountBackupSnapshot"]({"volume_id": VOLUME, "target_path": str(tmp_path / "point")})
+    assert (synced, "mount" in host.ran) == ([("/staged", {POOL, *NAMES})], not fault)
+
+
+async def test_another_pool_of_the_same_name_is_not_taken_for_this_hosts(host):
+    host.uuid = "uuid-2"
+    host.boot()
+    with pytest.raises(Refusal, match="has lost its thin pool"):
+        await host.provide(may_create=True)

@@ -3,7 +3,9 @@
 import asyncio
 import os
 import threading
+from contextlib import nullcontext
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -94,3 +96,23 @@ async def test_calls_on_a_frozen_volume_share_a_thread_and_block_no_others(call,
     await call("NodeUnpublishVolume")
     thawed.set()
     assert (len(await waiting), len(asked)) == (100, 1)
+
+
+async def test_a_disk_that_is_mounted_elsewhere_is_not_checked_or_mounted_again(host, call, published):
+    with pytest.raises(Refusal, match="mounted elsewhere"):
+        await call("NodeStageVolume")
+    assert host.ran == []
+
+
+@pytest.mark.parametrize("is_published", [False, True])
+async def test_an_unstage_succeeds_only_once_no_mount_is_left(host, call, monkeypatch, tmp_path, is_published):
+    host.note()
+    staged = [str(tmp_path / "staging_target_path")] * 2
+    monkeypatch.setattr(node, "mountinfo", Mock(read=lambda: Mock(at=staged.count)))
+    monkeypatch.setattr(node, "syscalls", Mock(unmount=staged.remove))
+    monkeypatch.setattr(
+        node, "check_unpublished", Mock(side_effect=Refusal("FAILED_PRECONDITION", "in use") if is_published else None)
+    )
+    with pytest.raises(Refusal, match="in use") if is_published else nullcontext():
+        await call("NodeUnstageVolume")
+    assert len(staged) == 2 * is_published

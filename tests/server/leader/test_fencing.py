@@ -7,6 +7,7 @@ from tests.core.failover import answer, fence, fleet, holder
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover.commands import ReportCheck
 from volstore.core.failover.host_commands import RequestPowerOff
+from volstore.core.failover.rows import grouped
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.store.levels import LEVEL
 from volstore.http.server.registry import ServerView
@@ -122,3 +123,18 @@ def test_a_device_that_calls_a_running_host_off_is_not_used(results, seconds, at
         leader.hears("abc", 1)
     leader.hears("abc", seconds)
     assert leader.hears("bc", 15) == attempts
+
+
+@pytest.mark.parametrize("has_proof", [False, True])
+@pytest.mark.parametrize(("boot", "seconds", "is_wrong"), [("of a", 4, False), ("of a", 10, True), ("next", 10, False)])
+def test_a_device_is_marked_as_wrong_if_the_same_boot_is_heard_long_after_its_off(has_proof, boot, seconds, is_wrong):
+    leader = Leader()
+    if has_proof:
+        leader.hears("bc", 13)
+    else:
+        leader.machine.done(RequestPowerOff("a"))
+        leader.hears("abc", 1)
+    answer(leader.machine)
+    report(leader.machine, "a", "a", staged=True, boot=boot)
+    leader.hears("abc", seconds)
+    assert bool(grouped(leader.state.failover.devices.get("a")).wrong) == is_wrong

@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.core.failover import fleet
+from tests.core.failover import answer, begun, fleet
 from volstore.http.server.registry import ServerView
-from volstore.server.leader.quorum import machine_of, quorum_brake
+from volstore.server.leader.quorum import RecentAttempts, machine_of, quorum_brake
 
 
 def server(name, answers=True, voter=True, **meta):
@@ -31,3 +31,14 @@ def test_a_host_stays_on_if_the_majority_needs_its_server(servers, holds):
     state.attachments.put_host(replace(state.attachments.host("a"), boot_id="boot of a"))
     state.put_node(replace(state.node("a"), name="db-a"))
     assert bool(quorum_brake(state, "a", servers)) == holds
+
+
+def test_the_server_of_a_host_that_was_just_switched_off_counts_as_away():
+    machine, recent = begun(), RecentAttempts()
+    assert recent.nodes(machine.state, 0) == recent.nodes(machine.state, 50) == ["a"]
+    answer(machine)
+    assert [recent.nodes(machine.state, now) for now in (60, 63, 64)] == [["a"], ["a"], []]
+    for id in "ab":
+        machine.state.put_node(replace(machine.node(id), name=f"db-{id}"))
+    servers = [server("db-a"), server("db-b"), server("s3")]
+    assert [bool(quorum_brake(machine.state, "b", servers, off)) for off in ([], ["a"])] == [False, True]
