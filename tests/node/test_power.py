@@ -7,6 +7,7 @@ import socket
 import subprocess
 import threading
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -201,3 +202,13 @@ async def test_fence_ipmilan_switches_off_and_on_again(bmc, tmp_path):
     assert (tmp_path / "power").read_text() == "0\n"
     assert await power.switch_on(REAL, device([bmc]), [bmc]) == FenceResult("on")
     assert (tmp_path / "power").read_text() == "1\n"
+
+
+async def test_each_action_gets_its_own_time_limit():
+    programs, group = (
+        AsyncMock(run=AsyncMock(side_effect=Outlets(a="on").run)),
+        [outlet("a", off_seconds=90, status_seconds=5)],
+    )
+    await power.check(programs, device(group))
+    await switch_off(programs, group)
+    assert {call.args[1:] for call in programs.run.call_args_list} == {("status", 5), ("off", 90)}

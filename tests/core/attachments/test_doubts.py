@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from tests.core.attachments.helpers import call, end, fleet, given_up, release, report, row, take, the
 from tests.core.backups.helpers import MOUNT, tell
+from tests.core.machine import volume
 from volstore.core.attachments import claiming, fences, unanswered_attach
 from volstore.core.attachments.commands import CancelOperation, FenceNode, ReportOutcome
 from volstore.core.claims.rows import READ, WRITE
@@ -17,11 +18,13 @@ def attaching():
 
 
 @pytest.mark.parametrize("mode", [READ, WRITE])
-def test_the_node_is_told_the_mode_the_path_and_the_device_of_its_claim(mode):
+def test_the_node_is_told_what_to_mount_where_and_in_which_mode(mode):
     machine = fleet()
+    machine.register(volume(context={"share": "db"}))
     take(machine, "a1", mode, "/data")
     end(machine, device="/dev/sdb")
     assert [(claim.mode, claim.path) for claim in the(machine).claims] == [(mode, "/data")]
+    assert the(machine).volume_context == {"share": "db"}
     assert (the(machine).external_node_id, the(machine).publish_context) == ("storage-n1", {"device": "/dev/sdb"})
 
 

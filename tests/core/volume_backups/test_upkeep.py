@@ -190,3 +190,10 @@ def test_a_new_backup_prunes_by_the_time_to_keep_that_was_set_last(fleet):
         fleet.done(BackUpVolume("default", "v"))
         fleet.work()
     assert fleet.saved_contents() == [*"bcdef"]
+
+
+def test_a_backup_that_one_delete_has_spared_is_not_listed_while_another_delete_wants_it(fleet):
+    fleet.save("rows")
+    ids, repositories = [fleet.listed()[0].id], fleet.state.volume_backups.repositories
+    first, _ = (upkeep.begin_delete(fleet.state, *repositories, ids, scheduled=False) for _ in range(2))
+    assert not upkeep._returned(fleet.state, *repositories, fleet.operation(first), ids).staying

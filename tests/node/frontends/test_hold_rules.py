@@ -2,15 +2,16 @@
 
 import asyncio
 import contextlib
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, Mock, call
 
 import pytest
+from msgspec.structs import replace
 
 from tests.node.reconcile.situations import claim, target, work
 from volstore.node.frontends.claiming import RequestFailed, wanted_by
 from volstore.node.holds import hold_users
 from volstore.node.holds.hold_claims import HoldClaims
-from volstore.node.holds.hold_store import RUN, Hold, HoldKey
+from volstore.node.holds.hold_store import CONTAINER, RUN, Hold, HoldKey
 from volstore.node.holds.hold_table import HoldTable
 from volstore.node.holds.holds import Holds
 from volstore.protocol.volume_users import HOLD_SUFFIX
@@ -149,3 +150,21 @@ async def test_a_release_that_a_new_hold_takes_back_is_not_sent():
     await claims.take_back(ID, wanted_by(claim(ID)))
     await claims.taking_back[ID]
     assert [name for name, *_ in servers.mock_calls] == ["take_back"]
+
+
+@pytest.mark.parametrize("read_only", [False, True])
+async def test_a_hold_is_stored_before_its_path_is_bound_in_its_mode(read_only):
+    host, deeds, hold = holds(shows=False), Mock(), replace(HOLD, read_only=read_only)
+    deeds.attach_mock(AsyncMock(), "bind")
+    host._store.write, host._paths.bind = deeds.write, deeds.bind
+    await host._begin(hold)
+    assert deeds.mock_calls == [call.write(hold), call.bind("/t", "/t", "/data", read_only=read_only)]
+    assert (host.every(), host._must_go(hold)) == ([hold], None)
+
+
+async def test_a_hold_that_two_containers_have_taken_outlasts_the_first():
+    host, hold = holds(), replace(HOLD, key=HoldKey(CONTAINER, "engine", "default", "v"), path="", cgroup="")
+    await host._begin(hold)
+    await host._begin(hold)
+    host.end(hold.key)
+    assert host.get(hold.key) == hold

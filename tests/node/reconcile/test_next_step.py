@@ -20,10 +20,11 @@ from tests.node.reconcile.situations import (
     target,
     work,
 )
+from volstore.linux.mountinfo import MountTable
 from volstore.node.reconcile import requests
 from volstore.node.reconcile.paths import Paths
 from volstore.node.reconcile.record import UNDOING, PluginFacts, Progress, Seen
-from volstore.node.reconcile.steps import PUBLISH, STAGE, UNPUBLISH, Step, is_hurried, next_step
+from volstore.node.reconcile.steps import PUBLISH, STAGE, UNPUBLISH, Nesting, Step, is_hurried, next_step
 from volstore.protocol.volume_users import HOLD_SUFFIX
 from volstore.protocol.work import LEAVING, READ
 
@@ -168,3 +169,27 @@ def test_a_block_device_is_not_asked_for_as_a_file_system_which_the_plugin_would
 def test_the_first_seeds_of_the_slow_search_break_no_law():
     for seed in range(30):
         unreliable.run(Random(seed), events=60)
+
+
+@pytest.mark.parametrize(
+    ("mounted", "released", "fenced", "waiting"),
+    [
+        ("", False, False, "b"),
+        ("a", False, False, ""),
+        ("ab", False, False, ""),
+        ("ab", True, False, "a"),
+        ("ab", False, True, "a"),
+        ("a", True, False, ""),
+    ],
+)
+def test_an_inner_volume_is_mounted_after_the_outer_one_and_unmounted_before_it(mounted, released, fenced, waiting):
+    mounts = {"a": MOUNT, "b": OTHER._replace(point="/data/inner")}
+    desired = {id: work(claim(id, path=mount.point, released=released)) for id, mount in mounts.items()}
+    records = {id: record(target(id=id, path=mounts[id].point, bound=mounts[id].origin)) for id in mounted}
+    nesting, table = Nesting(desired, records, ["a"] * fenced), MountTable(map(mounts.get, mounted))
+    assert "".join(item for id in mounts for item in nesting.waits(id, records, table)) == waiting
+
+
+def test_an_empty_target_is_not_bound_at_the_users_path():
+    found = next_step(work(claim(path="/data")), record(target(path="/data")), Seen(), PluginFacts(verifies=False))
+    assert "mounted nothing" in found.reasons["a"]

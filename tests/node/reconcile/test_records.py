@@ -23,7 +23,7 @@ from volstore.node.reconcile.paths import Paths
 from volstore.node.reconcile.record import STARTED, UNDOING, Disk, Progress, Seen
 from volstore.node.reconcile.steps import Step
 from volstore.node.reconcile.transitions import NOT_MOUNTED, StepOutcome
-from volstore.protocol.work import BLOCK_DEVICE, LEAVING, READ
+from volstore.protocol.work import BLOCK_DEVICE, LEAVING, READ, Root
 
 PERHAPS = Progress(phase=STARTED, doubt=True, unanswered=True)
 MAY_COME = Progress(doubt=True, unanswered=True)
@@ -201,3 +201,42 @@ def test_a_report_names_the_mounts_that_the_servers_do_not_list(stored, desired,
 def test_a_mount_inside_a_target_is_seen():
     seen = observe.look(table([TARGET, f"{TARGET}/inner"]), PATHS, KEY, None, work(claim()), bool)
     assert (seen.shows("a"), seen.below, seen.foreign) == (True, {"a": (f"{TARGET}/inner",)}, ())
+
+
+@pytest.mark.parametrize(
+    "left", [target(), target(Progress(doubt=True)), target(Progress(owed=True)), target(GONE, **BOUND)]
+)
+def test_a_target_of_which_something_may_be_left_is_not_forgotten(left):
+    stored = transitions.finish(record(left, target(GONE, "b"), stage=GOING), Step(steps.UNSTAGE), OK)
+    assert (
+        stored
+        == transitions.freed(record(left, target(GONE, "b"), stage=GONE, disks=(DISK,)))
+        == record(left, stage=GONE)
+    )
+    assert not stored.nothing_left
+
+
+def test_a_late_mount_is_expected_also_from_a_plugin_that_does_not_stage():
+    stored = record(target(Progress(phase=UNDOING, doubt=True, unanswered=True, clean=1)), stage=GONE)
+    assert transitions.finish(stored, Step(steps.UNPUBLISH, "a"), OK).unanswered
+    assert not record(stage=GONE, disks=(DISK,)).nothing_left
+
+
+def test_a_staging_mount_is_noted_so_that_no_empty_directory_is_published_in_its_place():
+    staged = transitions.finish(record(stage=BEGUN), Step(steps.STAGE), StepOutcome(staging_mounted=True))
+    assert staged.stage_mounts
+
+
+def test_users_get_the_subdirectory_that_has_their_files():
+    desired = work(claim(reported=True), root=Root(subdirectory="files"))
+    for stored in (
+        transitions.rebuilt(desired, Seen(), "boot"),
+        transitions.begin(record(), Step(steps.PUBLISH, "a"), desired, Seen()),
+    ):
+        assert stored.targets["a"].directory("/top") == "/top/files"
+
+
+@pytest.mark.parametrize(("device", "progress"), [(MOUNT.device, GOING), (OTHER.device, THERE)])
+def test_only_the_mounts_of_a_file_system_that_died_are_undone(device, progress):
+    assert transitions.died(record(), Seen(staging=(MOUNT,)), device) == record(stage=progress)
+    assert transitions.died(record(target()), Seen(targets={"a": (MOUNT,)}), device) == record(target(progress))
