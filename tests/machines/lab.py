@@ -18,6 +18,7 @@ from pathlib import Path
 
 from tests.hosts.host import remove_cgroup
 from tests.hosts.root import cache_folder
+from tests.machines.clock import Clock
 from tests.machines.machine import Machine
 
 HUB, SAN = "10.0.0.1", "10.0.0.8"
@@ -33,8 +34,9 @@ def at_once(*functions):
 
 
 class Lab:
-    def __init__(self, image, processors=1):
+    def __init__(self, image, processors=1, slowdown=1):
         self.image = image
+        self.clock = Clock(slowdown)
         self.processors = processors
         """How many processors each guest has. With two, a single guest boots faster, but three busy guests are
         slower on a machine with two cores."""

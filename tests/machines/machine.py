@@ -105,7 +105,8 @@ class Machine:
             -chardev socket,id=port,fd={port} -device virtio-serial -device virtserialport,chardev=port
             -device virtio-rng -device i6300esb -smp {self.lab.processors}"""
         own = f"lab_name={self.name} lab_address={self.address} lab_mounts={','.join(self.mounts)}"
-        return ["qemu-system-x86_64", *options.split(), "-append", f"{_KERNEL_WORDS} {own}"]
+        qemu = [*self.lab.clock.wrapper(), "qemu-system-x86_64"]
+        return [*qemu, *options.split(), "-append", f"{_KERNEL_WORDS} {own}"]
 
     def _start_disks(self):
         """Returns qemu's arguments. The initial RAM disk finds the root disk and the mounts by their order."""
@@ -225,7 +226,7 @@ class Machine:
         """Ends a pause, and corrects the guest's date."""
         self.pause(False)
         self.sh("date")  # The first command is slow, and would set a date that has passed.
-        self.sh(f"date -s @{time.time()}")
+        self.sh(f"date -s @{self.lab.clock.date()}")
 
     # Commands
 

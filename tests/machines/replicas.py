@@ -170,10 +170,10 @@ class Replicas:
 
     def until(self, condition, what):
         with self.explaining():
-            return until(condition, what, PATIENCE)
+            return until(condition, what, PATIENCE * self.lab.clock.slowdown)
 
     def stays(self, condition, what, seconds=TAKEOVER_SECONDS):
-        end = time.monotonic() + seconds
+        end = time.monotonic() + seconds * self.lab.clock.slowdown
         with self.explaining():
             while time.monotonic() < end:
                 time.sleep(1)

@@ -56,9 +56,10 @@ drop database template1
 create table rows as select 0::bigint as number
 END
 tar -c ."""
-# A connection to a host that hangs or is off would never end, so each connection gets 15 s.
+# A connection to a host that hangs or is off would never end, so each connection has a time limit.
 _CLIENT = """while sleep 1; do
-    while sleep 0.3; do echo "insert into rows values ($(date +%s%N)) returning number;"; done | timeout 15 {psql}
+    while sleep {pause}; do echo "insert into rows values ($(date +%s%N)) returning number;"; done |
+        timeout {limit} {psql}
 done 2>/dev/null >>{noted}"""
 
 
@@ -89,7 +90,7 @@ class ThreeHosts:
             " --watch": "",
         }
         self._noted = self.lab.work / "committed"
-        connection = f"'host={ADDRESS} connect_timeout=5 user=postgres'"
+        connection = f"'host={ADDRESS} connect_timeout={5 * self.lab.clock.slowdown} user=postgres'"
         self._psql = f"{shlex.join(self.lab.debian)} {POSTGRESQL}/psql -qAt -v ON_ERROR_STOP=1 {connection}"
 
     def follow(self, step, part=slice(None)):
@@ -135,7 +136,9 @@ class ThreeHosts:
 
     def start_client(self):
         self._noted.write_text("0\n")  # This row was in the packed database.
-        self.lab.start_in_hub(["bash", "-c", _CLIENT.format(psql=self._psql, noted=self._noted)])
+        second = self.lab.clock.slowdown
+        client = _CLIENT.format(psql=self._psql, noted=self._noted, pause=0.3 * second, limit=15 * second)
+        self.lab.start_in_hub(["bash", "-c", client])
 
     def start_backup_target(self):
         (target := self.lab.work / "backups").mkdir(exist_ok=True)

@@ -7,7 +7,7 @@ import shutil
 import sys
 import time
 
-from tests.machines import image
+from tests.machines import clock, image
 from tests.machines.lab import Lab
 from tests.machines.year import beginning
 from tests.machines.year.months import Months
@@ -40,8 +40,10 @@ def main():
     missing = (f"there is no {name}" for name in ("restic", "rclone") if not shutil.which(name))
     if reason := image.lacking() or next(missing, ""):
         sys.exit(f"The year can't run: {reason}.")
+    if not clock.FAKETIME.exists():
+        sys.exit("The year can't run: the package libfaketime isn't installed.")
     os.umask(0o022)
-    with Lab(image.build()) as lab:
+    with Lab(image.build(), slowdown=beginning.SLOWDOWN) as lab:
         live(Site(lab, beginning.load(lab)), options.seed, options.minutes)
 
 

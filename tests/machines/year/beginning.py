@@ -22,6 +22,8 @@ from tests.machines.three_hosts import DATA, IMAGE, SHARED_DISK
 SERVICES = {"pg": ("pg", "wal"), "ledger": ("ledger",)}
 """The volumes of each service. The holder has each volume at /srv/NAME."""
 HOSTS_OF = {"pg": "ab", "ledger": "abc"}
+SLOWDOWN = 3
+"""See clock.py."""
 _PACKAGE_DISK = "/dev/disk/by-id/virtio-shared1"
 
 
@@ -60,7 +62,7 @@ def _guests(lab):
 
 
 def _prepare(image, folder):
-    with Lab(image) as lab:
+    with Lab(image, slowdown=SLOWDOWN) as lab:
         hosts = _guests(lab)
         for step in (_install_release, _make_cluster, _make_database, _start_services):
             step(*hosts.values())

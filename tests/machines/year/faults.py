@@ -1,18 +1,16 @@
 """The faults that may overlap with anything. Each takes the site, a host and random numbers, and ends by itself."""
 
-import time
-
 from tests.machines.lab import at_once
 
 
-def _a_while(random):
-    """Both shorter and longer than the time-outs of DRBD and of the servers."""
-    time.sleep(random.uniform(2, 30))
+def _a_while(site, random):
+    """From 1 to 32 s, so both shorter and longer than the time-outs of DRBD and of the servers."""
+    site.clock.sleep(2 ** random.uniform(0, 5))
 
 
 def power_cut(site, host, random):
     host.power_cut()
-    time.sleep(random.uniform(0, 10))
+    site.clock.sleep(random.uniform(0, 3))
     host.boot()
 
 
@@ -24,32 +22,32 @@ def power_cut_of_all(site, host, random):
 
 def pause(site, host, random):
     host.pause(True)
-    _a_while(random)
+    _a_while(site, random)
     host.wake()
 
 
 def pulled_cable(site, host, random):
     host.link(up=False)
-    _a_while(random)
+    _a_while(site, random)
     host.link(up=True)
 
 
 def flapping_cable(site, host, random):
     for is_up in (False, True) * 3:
         host.link(up=is_up)
-        time.sleep(random.uniform(1, 6))
+        site.clock.sleep(random.uniform(0.3, 3))
 
 
 def one_way_link(site, host, random):
     other = random.choice([each for each in site.hosts.values() if each is not host])
     host.reach(other.address, can=False)
-    _a_while(random)
+    _a_while(site, random)
     host.reach(other.address, can=True)
 
 
 def small_packets_only(site, host, random):
     site.lab.in_hub(f"ip link set tap{host.number} mtu 1000")
-    _a_while(random)
+    _a_while(site, random)
     site.lab.in_hub(f"ip link set tap{host.number} mtu 1500")
 
 
@@ -77,5 +75,5 @@ def killed_runner(site, host, random):
 def absent_backup_target(site, host, random):
     site.stop_target()
     site.attempt("volstore volume backup create --detach ledger", seconds=0)
-    _a_while(random)
+    _a_while(site, random)
     site.start_target()

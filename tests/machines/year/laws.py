@@ -17,9 +17,9 @@ RESTORES = "Every backup that is listed as good restores."
 RETURNS = "If health is clean, the holder's plug can be pulled, and the service returns."
 CURED = "Once the faults have ended, the commands that health prints make it clean."
 _FILES = {"pg": "global/pg_control", "wal": "pg_wal/0*", "ledger": "*.append"}
-_CURE_AFTER = 45
+_CURE_AFTER = 20
 """An owner gives a problem so many seconds to end by itself, before typing its cure."""
-_CLEAN_WITHIN = 900
+_CLEAN_WITHIN = 720
 """Some problems have no command, and end ten minutes after their cause."""
 
 
@@ -72,9 +72,9 @@ def all_is_there(site):
 def becomes_clean(site):
     """Types health's cures until health is clean. Health reports a service only after 30 s, so this also waits until
     both services write."""
-    end, since, clean_at = time.monotonic() + _CLEAN_WITHIN, {}, None
+    end, since, clean_at = site.clock.date() + _CLEAN_WITHIN, {}, None
     while True:
-        problems, now = site.problems(), time.monotonic()
+        problems, now = site.problems(), site.clock.date()
         written = len(site.tools.records()), len(site.database.committed())
         if not problems and clean_at and all(new > old for new, old in zip(written, clean_at, strict=True)):
             return
@@ -87,7 +87,7 @@ def becomes_clean(site):
             if now - since[wording] >= _CURE_AFTER:
                 site.say(f"    health: {problem['Text']}")
                 has_typed = cures.follow(site, problem)
-                since[wording] = time.monotonic() + _CURE_AFTER
+                since[wording] = site.clock.date() + _CURE_AFTER
                 if has_typed:  # The other problems may have ended meanwhile.
                     break
         time.sleep(5)

@@ -1,6 +1,6 @@
 """Draws the events of each month from the seed, and lives through them.
 
-A month opens with one event of openings.py. Then two lines of faults and two lines of upkeep run side by side. When
+A month opens with one event of openings.py. Then up to three faults and two jobs of upkeep overlap. When
 they have ended, the laws are checked. The seed decides the events and their lengths, but not how they interleave.
 """
 
@@ -36,7 +36,7 @@ _KILLS = [faults.killed_server, faults.killed_node_agent, faults.killed_plugin, 
 _FAULTS = [*_OF_LINKS * 5, *_KILLS * 3, faults.absent_backup_target, faults.power_cut, faults.power_cut_of_all]
 _QUICK_UPKEEP = [upkeep.move, upkeep.drain, upkeep.growth, upkeep.replaced_copy, upkeep.comparison, upkeep.maintenance]
 _UPKEEP = [*_QUICK_UPKEEP * 3, upkeep.backup, upkeep.restore, upkeep.update, upkeep.reboot]
-_FAULTS_IN_LINE, _UPKEEP_IN_LINE = 7, 4
+_FAULTS_A_MONTH, _UPKEEP_A_MONTH = 16, 8
 _TURNS = {
     faults.power_cut_of_all: ["a", "b", "c"],
     faults.absent_backup_target: ["target"],
@@ -66,7 +66,7 @@ class Months:
         site, hosts = self._site, self._random.sample(list(self._site.hosts.values()), 3)
         site.tools.until(lambda: site.tools.records() and len(site.database.committed()) > 1, "both services write")
         upgrades = [(upkeep.upgrade, host, self._fork()) for host in hosts]
-        self._side_by_side(upgrades, self._line(_deck(self._random, _OF_LINKS), _FAULTS_IN_LINE))
+        self._side_by_side(upgrades, self._line(_deck(self._random, _OF_LINKS), 10))
         self._side_by_side(*([(upkeep.new_units, host, self._fork())] for host in hosts))
         site.insist(f"volstore volume backup setup {TARGET} --new --password-file {site.password}")
         site.insist("volstore volume backup create ledger")
@@ -78,8 +78,7 @@ class Months:
         host, end = opening(self._site, service, self._fork())
         self.happened[opening.__name__] += 1
         lasts = self._random.uniform(0, 30)
-        lines = [self._line(self._faults, _FAULTS_IN_LINE) for _ in range(2)]
-        lines += [self._line(self._upkeep, _UPKEEP_IN_LINE) for _ in range(2)]
+        lines = [self._line(self._faults, _FAULTS_A_MONTH)] * 3 + [self._line(self._upkeep, _UPKEEP_A_MONTH)] * 2
 
         def end_opening():
             try:
@@ -116,14 +115,16 @@ class Months:
         return Random(self._random.random())
 
     def _line(self, deck, length):
-        return [(next(deck), self._random.choice(list(self._site.hosts.values())), self._fork()) for _ in range(length)]
+        """Several threads may follow one line. Each takes the next event when its last event has ended."""
+        hosts = list(self._site.hosts.values())
+        return iter([(next(deck), self._random.choice(hosts), self._fork()) for _ in range(length)])
 
     def _side_by_side(self, *lines):
         at_once(*(partial(self._follow, line) for line in lines))
 
     def _follow(self, line):
         for event, host, random in line:
-            time.sleep(random.uniform(0, 10))
+            time.sleep(random.uniform(0, 8))
             with contextlib.ExitStack() as turns:
                 for name in _TURNS.get(event, [host.name]):
                     turns.enter_context(self._turns[name])

@@ -7,7 +7,6 @@ the host and the function that ends its fault, because that end overlaps with th
 
 import mmap
 import shutil
-import time
 
 from tests.machines.replicas import LVM
 from tests.machines.year import laws
@@ -18,7 +17,7 @@ def _is_named(site, words):
     """Health may stay clean only if the plug can still be pulled, which these faults rule out."""
 
     def names_it():
-        time.sleep(2)
+        site.clock.sleep(2)
         return any(words in problem["Text"] for problem in site.problems())
 
     with laws.under(laws.RETURNS):
@@ -38,7 +37,7 @@ def pulled_plug(site, service, random):
 
     def switch_off():
         holder.link(up=False)
-        time.sleep(2)
+        site.clock.sleep(2)
         holder.power_cut()
         holder.link(up=True)
 
@@ -121,7 +120,7 @@ def bad_sector(site, service, random):
     with laws.under(laws.RETURNS):
         site.database.commits()
         started = site.database.sql("select pg_postmaster_start_time()")
-        time.sleep(40)
+        site.clock.sleep(25)
         assert site.database.sql("select pg_postmaster_start_time()") == started, "The database is restarted in a loop."
     site.has_bad_sector = True
     laws.becomes_clean(site)  # This disk has the only current copy, so no other fault may come first.
@@ -136,7 +135,7 @@ def restored_image(site, service, random):
     host.save_disks(image)
     host.wake()
     _write_file(site, service)
-    time.sleep(30)
+    site.clock.sleep(20)
     laws.becomes_clean(site)
     _without(site, host, lambda: host.load_disks(image))
     shutil.rmtree(image)

@@ -21,7 +21,7 @@ class Site:
     """It stands in for the `Cluster` of other scenarios, whose server is in the hub."""
 
     def __init__(self, lab, hosts):
-        self.lab, self.hosts = lab, hosts
+        self.lab, self.clock, self.hosts = lab, lab.clock, hosts
         self.database = ThreeHosts(self)
         self.tools = self.database.tools
         self.backups = lab.work / "backups"
@@ -56,7 +56,7 @@ class Site:
 
     def say(self, text):
         count = len(self.tools.records())
-        self.progress[time.time()] = count
+        self.progress[self.clock.date()] = count
         minutes, seconds = divmod(int(time.monotonic() - self._began), 60)
         print(f"{minutes:3}:{seconds:02} {text}\n", end="", flush=True)  # noqa: T201
 

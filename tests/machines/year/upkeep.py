@@ -3,7 +3,6 @@
 volstore may refuse upkeep during a fault. The function then returns False, and the event isn't counted.
 """
 
-import time
 from functools import partial
 
 from tests.machines import package
@@ -43,7 +42,7 @@ def move(site, host, random):
 
 def drain(site, host, random):
     has_begun = site.attempt(f"volstore node drain --detach {host.name}")
-    time.sleep(random.uniform(10, 30))
+    site.clock.sleep(random.uniform(3, 15))
     site.insist(f"volstore node drain --disable {host.name}")
     return has_begun
 
@@ -69,7 +68,7 @@ def comparison(site, host, random):
 def maintenance(site, host, random):
     service = random.choice(list(SERVICES))
     has_begun = site.attempt(f"volstore service maintain --wait 30s {service}", seconds=30)
-    time.sleep(random.uniform(2, 20))
+    site.clock.sleep(random.uniform(1, 8))
     site.insist(f"volstore service start --detach {service}")
     return has_begun
 
