@@ -121,6 +121,13 @@ def test_a_bad_create_is_refused(command, why):
     assert why in refusal(hosts(), command)
 
 
+def test_a_host_whose_plugin_has_not_answered_since_its_boot_is_named():
+    machine, registration = hosts("ab"), host("b")
+    create(machine)
+    machine.done(replace(registration, node=replace(registration.node, node_plugins={}, controller_plugins={})))
+    assert refusal(machine, creation("other")).endswith("node b has no healthy plugin p")
+
+
 def test_hosts_can_be_chosen_only_in_a_replicated_class():
     machine = hosts("a")
     assert "volstore setup node --replicated" in refusal(machine, creation())

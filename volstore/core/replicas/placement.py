@@ -149,6 +149,9 @@ def choose(
         if not (why := mismatch(state, need.plugin_id, peer or node_ids[0], node_ids[-1])):
             return list(chosen)
         reasons.insert(0, why)
+    if state.has(levels.PLACES_OF_COPIES):  # After a boot, a node lists its plugin only once the plugin has answered.
+        unlisted = sorted(set(state.replicas.node_ids()) - {*given, *others, *but})
+        reasons += [f"node {node_id} has no healthy plugin {need.plugin_id}" for node_id in unlisted]
     why = "; ".join(reasons[:_MOST_NAMED]) or "give another host such storage with volstore setup node --replicated"
     return Refusal(409, f"a replicated volume needs two hosts with working replicated storage: {why}")
 
