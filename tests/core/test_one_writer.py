@@ -130,3 +130,16 @@ def test_a_fenced_writer_counts_until_the_disk_is_detached_from_its_host():
     machine.done(FenceNode("a", True, force=True))
     assert may_still_write(machine.state, machine.state.attachments.get(("p", "ext-v", "a")))
     assert "takes writers on one node at a time, and node a" in machine.do(claim("b")).text
+
+
+def test_a_restore_that_loses_the_queue_keeps_just_the_services_disk_guarded():
+    machine = adopted(queued="")
+    machine.register(volume("shared", access_mode=MANY, external_id="ext-shared"))
+    backup = backup_of(machine)
+    machine.done(join("a"))
+    takes(machine, "a")
+    machine.done(ClaimVolume("default", "shared", "a", WRITE))
+    restored(machine, backup)
+    assert not machine.state.standbys.rows
+    assert "node a has it, though the registry doesn't list that" in machine.do(claim("b")).text
+    assert machine.do(ClaimVolume("default", "shared", "b", WRITE)).status == 200

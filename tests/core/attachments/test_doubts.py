@@ -8,6 +8,7 @@ from tests.core.backups.helpers import MOUNT, tell
 from tests.core.machine import volume
 from volstore.core.attachments import claiming, fences, unanswered_attach
 from volstore.core.attachments.commands import CancelOperation, FenceNode, ReportOutcome
+from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import READ, WRITE
 
 
@@ -107,3 +108,35 @@ def test_a_node_is_woken_and_told_which_disk_it_has_lost(how):
         machine.state.index,
         None,
     )
+
+
+@pytest.mark.parametrize("how", ["fence", "revoke"])
+def test_a_node_that_loses_a_second_disk_must_still_give_up_the_first(how):
+    machine = fleet(attaches=False)
+    machine.register(volume("w", external_id="ext-w"))
+    for id in "vw":
+        machine.done(ClaimVolume("default", id, "a1", WRITE))
+    fences.revoke(machine.state, the(machine))
+    if how == "revoke":
+        fences.revoke(machine.state, machine.state.attachments.get(("p", "ext-w", "n1")))
+    else:
+        machine.done(FenceNode("n1", True, force=True))
+    assert [note.external_id for note in machine.state.attachments.host("n1").revoked] == ["ext-v", "ext-w"]
+
+
+@pytest.mark.parametrize(("held", "asked"), [(READ, WRITE), (WRITE, READ)])
+def test_a_claim_does_not_change_its_mode_while_its_node_has_the_mount(held, asked):
+    machine = fleet("multi-node-single-writer")
+    take(machine, "a1", held)
+    assert "in another mode" in take(machine, "a1", asked)[1]
+
+
+def test_a_fence_that_is_brought_back_ends_only_after_a_newer_report():
+    before, machine = attaching(), fleet()
+    before.done(FenceNode("n1", True, force=True))
+    while machine.state.index <= before.state.index:
+        report(machine, "n2")
+    fences.fence_again(machine.state, before.state.attachments.host("n1"))
+    for index, status in ((before.state.index, 409), (machine.state.index, 200)):
+        assert report(machine, index=index) == (200, "")
+        assert machine.do(FenceNode("n1", False)).status == status

@@ -1,15 +1,18 @@
 """A backup of the registry knows nothing of later writers, so a restore must not take their volumes for free."""
 
+import pytest
+
 from tests.core.attachments.helpers import call, end, fleet, managed, report, take, the
 from tests.core.backups.helpers import MOUNT, backup_of, tell
 from tests.core.failover import restore
 from tests.core.machine import Machine
 from volstore.core.attachments.commands import FenceNode
-from volstore.core.backups import recovery, restored, unlisted
+from volstore.core.backups import inheriting, recovery, restored, unlisted
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.core.backups.restored import Lineage
 from volstore.core.backups.rows import Ancestor
 from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.lifecycle.rows import FullDisk
 from volstore.core.store.levels import LEVEL
 
 
@@ -95,3 +98,21 @@ def test_a_rebuilt_cluster_inherits_unlisted_mounts_but_no_fence():
     machine = rebuilt_from(lost)
     assert (machine.state.attachments.host("n1").fenced, the(machine).fenced) == (False, False)
     assert list(machine.state.attachments.unlisted_on("p", "ext-v")) == ["n2"]
+
+
+@pytest.mark.parametrize(
+    ("of_backup", "present", "wins"),
+    [
+        (("made", 5), ("", 9), True),
+        (("made", 9), ("made", 5), True),
+        (("made", 5), ("made", 5), False),
+        (("made", 5), ("made", 9), False),
+        (("made", 5), ("made", 0), False),
+        (("", 5), ("made", 9), False),
+        (("", 5), ("", 9), False),
+    ],
+)
+def test_a_backups_row_of_a_disk_wins_only_over_a_register_by_hand_or_an_earlier_disk(of_backup, present, wins):
+    same = {"plugin_id": "p", "external_id": "e", "namespace": "default", "volume_id": "v"}
+    disks = (FullDisk(**same, csi_name=name, born=born) for name, born in (of_backup, present))
+    assert inheriting.is_better_known(*disks) == wins

@@ -30,7 +30,7 @@ from volstore.core.failover.commands import PauseFailover
 from volstore.core.kept.commands import ForgetKept
 from volstore.core.lifecycle.commands import DeleteVolume
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
-from volstore.core.replicas import access, doubt, epochs, problems
+from volstore.core.replicas import access, doubt, epochs, problems, replacing
 from volstore.core.replicas.commands import RecallPair, ReplaceCopy, UseCopy
 from volstore.core.replicas.reports import ReportPool
 from volstore.protocol.replicas import (
@@ -403,3 +403,22 @@ def test_a_copy_that_is_behind_gets_no_claim_even_if_nobody_has_the_volume():
     machine = replicated()
     ask(machine, "a", PARTED)
     assert "is behind" in refusal(machine, ClaimVolume(*KEY, "b", WRITE))
+
+
+@pytest.mark.parametrize("role", ["owner", "ousted", "chosen"])
+def test_a_renewed_pair_keeps_the_roles_of_the_copy_that_stays_and_no_others(role):
+    state = replicated().state
+    row = state.replicas.get(DISK)
+    kept, old = row.pair.copies
+    for before, after in ((kept.id, kept.id), (old.id, "")):
+        row = replace(row, pair=replace(row.pair, **{role: before}))
+        assert getattr(replacing.renewed(state, row, kept, replacing.present_place(state, row, old)), role) == after
+
+
+def test_the_end_of_a_doubt_leaves_no_recall_in_the_row():
+    machine = held()
+    since = machine.done(NoteRecovery()).index
+    for node in "ab":
+        machine.done(RecallPair(*DISK, node, since, pair(machine)))
+    row = machine.state.replicas.get(DISK)
+    assert (row.trusted_at, row.recalled_at, row.recalled_by) == (machine.state.index, 0, ())

@@ -4,6 +4,7 @@ import os
 import stat
 
 import pytest
+from msgspec.structs import replace
 
 from volstore.node.backups import top_directory
 from volstore.node.backups.new_disk import NotNew, being_filled
@@ -23,7 +24,8 @@ async def test_the_top_directory_gets_its_owner_and_mode_back(tmp_path):
     owner = (70, 71) if os.geteuid() == 0 else (os.geteuid(), os.getegid())
     top = top_directory.TopDirectory(*owner, "1750", empty=True)
     await top_directory.write(str(tmp_path), top)
-    assert await top_directory.read(str(tmp_path)) == top
+    # The folder may have inherited ACLs from the folder above it.
+    assert replace(await top_directory.read(str(tmp_path)), attributes={}) == top
 
 
 async def test_only_the_same_restore_may_write_over_what_an_attempt_has_left(tmp_path):
