@@ -145,6 +145,8 @@ nightly: $(READY)
 	$(MAKE) test-machines LAB_DEBIAN=12 ARGS=--resume
 	$(MAKE) test-hosts LAB_DEBIAN=13
 	$(MAKE) test-machines LAB_DEBIAN=13 ARGS=--resume
+	$(MAKE) year LAB_DEBIAN=12
+	$(MAKE) year LAB_DEBIAN=13
 
 # The tables of docs/performance.md, as root: make bench ARGS="nomad mounts --write"
 bench: $(READY)

@@ -267,3 +267,11 @@ def test_backups_are_taken_by_the_command_that_is_there() -> None:
         assert "operator backup prune" in path.read_text()
     job = by_kind(DEPLOY / "kubernetes/backup.yaml")["CronJob/volstore-backup"]["spec"]
     assert job["concurrencyPolicy"] == "Forbid"
+
+
+def test_a_node_agent_does_not_starve_the_server_on_its_host() -> None:
+    server, agent = (
+        dict(re.findall(r"^(\w+Weight)=(\d+)$", (DEPLOY / f"systemd/{name}.service").read_text(), re.M))
+        for name in ("volstore", "volstore-node")
+    )
+    assert server == agent != {}

@@ -45,5 +45,6 @@ def _replace_server(site, host):
     """The steps of "A lost disk" in docs/recovery.md."""
     host.sh("systemctl stop volstore; rm -r /var/lib/volstore/data /etc/volstore/volstore.toml")
     site.insist(f"volstore operator raft remove-peer --peer-id {host.name}")
-    host.sh(re.search(r"volstore setup server --join \S+", site.sh("volstore setup token create --role server"))[0])
+    token = re.search(r"volstore-server-\S+", site.sh("volstore setup token create --role server"))[0]
+    host.sh(f"volstore setup server --join {token}")
     site.say(f"    typed: the manual's steps for the lost disk of server {host.name}")

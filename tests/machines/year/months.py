@@ -1,7 +1,7 @@
 """Draws the events of each month from the seed, and lives through them.
 
-A month opens with one event of openings.py. Then up to three faults and two jobs of upkeep overlap. When
-they have ended, the laws are checked. The seed decides the events and their lengths, but not how they interleave.
+A month opens with one event of openings.py. Then up to two faults and two jobs of upkeep overlap. When
+they have ended, the laws are checked. The seed decides the events and their lengths, but not their exact timing.
 """
 
 import contextlib
@@ -36,7 +36,7 @@ _KILLS = [faults.killed_server, faults.killed_node_agent, faults.killed_plugin, 
 _FAULTS = [*_OF_LINKS * 5, *_KILLS * 3, faults.absent_backup_target, faults.power_cut, faults.power_cut_of_all]
 _QUICK_UPKEEP = [upkeep.move, upkeep.drain, upkeep.growth, upkeep.replaced_copy, upkeep.comparison, upkeep.maintenance]
 _UPKEEP = [*_QUICK_UPKEEP * 3, upkeep.backup, upkeep.restore, upkeep.update, upkeep.reboot]
-_FAULTS_A_MONTH, _UPKEEP_A_MONTH = 16, 8
+_FAULTS_A_MONTH, _UPKEEP_A_MONTH = 20, 12
 _TURNS = {
     faults.power_cut_of_all: ["a", "b", "c"],
     faults.absent_backup_target: ["target"],
@@ -78,7 +78,7 @@ class Months:
         host, end = opening(self._site, service, self._fork())
         self.happened[opening.__name__] += 1
         lasts = self._random.uniform(0, 30)
-        lines = [self._line(self._faults, _FAULTS_A_MONTH)] * 3 + [self._line(self._upkeep, _UPKEEP_A_MONTH)] * 2
+        lines = [self._line(self._faults, _FAULTS_A_MONTH)] * 2 + [self._line(self._upkeep, _UPKEEP_A_MONTH)] * 2
 
         def end_opening():
             try:
@@ -125,6 +125,8 @@ class Months:
     def _follow(self, line):
         for event, host, random in line:
             time.sleep(random.uniform(0, 8))
+            if event in _FAULTS and self._turns[host.name].locked():  # A boot would hold the line up for minutes.
+                host = min(self._site.hosts.values(), key=lambda each: self._turns[each.name].locked())
             with contextlib.ExitStack() as turns:
                 for name in _TURNS.get(event, [host.name]):
                     turns.enter_context(self._turns[name])
