@@ -76,7 +76,7 @@ class Site:
     def sh(self, script, timeout=PATIENCE):
         return self.lab.in_hub(f"cd {self.lab.work}; {script}", env=self._environment, timeout=timeout)
 
-    def attempt(self, command, seconds=60):
+    def attempt(self, command, seconds=20):
         """Repeats a command that fails, as an owner would, for so long. Returns whether it has succeeded."""
         end = time.monotonic() + seconds
         while (done := self.run(f"timeout {PATIENCE // 2} {command}")).returncode and time.monotonic() < end:

@@ -58,16 +58,16 @@ def replaced_copy(site, host, random):
     volume = random.choice(_VOLUMES)
     holder, old = site.roles(volume)
     (new,) = set(site.hosts.values()) - {holder, old} if volume == "ledger" else [old]
-    return site.attempt(f"volstore volume copy replace {volume} {old.name} {new.name}", seconds=30)
+    return site.attempt(f"volstore volume copy replace {volume} {old.name} {new.name}")
 
 
 def comparison(site, host, random):
-    return site.attempt(f"volstore volume copy compare {random.choice(_VOLUMES)}", seconds=30)
+    return site.attempt(f"volstore volume copy compare {random.choice(_VOLUMES)}")
 
 
 def maintenance(site, host, random):
     service = random.choice(list(SERVICES))
-    has_begun = site.attempt(f"volstore service maintain --wait 30s {service}", seconds=30)
+    has_begun = site.attempt(f"volstore service maintain --wait 30s {service}")
     site.clock.sleep(random.uniform(1, 8))
     site.insist(f"volstore service start --detach {service}")
     return has_begun
@@ -82,7 +82,7 @@ def update(site, host, random):
 
 
 def backup(site, host, random):
-    return site.attempt(f"volstore volume backup create {random.choice(_VOLUMES)}", seconds=30)
+    return site.attempt(f"volstore volume backup create {random.choice(_VOLUMES)}")
 
 
 def restore(site, host, random):
