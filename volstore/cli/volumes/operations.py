@@ -95,7 +95,7 @@ def wait_for(client: SyncClient, operation_id: str) -> Operation:
         complain(goes_on)
         raise
     except Unreachable as error:
-        raise Failed(f"Error waiting for the operation: {error}. {goes_on}") from None
+        raise Failed(f"Error waiting for the operation: {error}\n{goes_on}") from None
 
 
 @contextmanager
