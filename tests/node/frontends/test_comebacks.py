@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import time
 
@@ -13,6 +14,7 @@ import pytest
 from tests.csi.driver import Fault
 from tests.csi.fleet import fleet_of
 from tests.csi.world import needs_root, until
+from tests.forked import Program
 from tests.node.frontends.engines import Engine, listed, node, put_class, start_agent
 from tests.node.frontends.helpers import mount
 from volstore.node.holds.hold_claims import LINGER_SECONDS
@@ -53,6 +55,42 @@ def test_a_mounted_volume_serves_a_restart_without_servers_and_a_release_waits_f
     fleet.faults(Fault(call="ControllerUnpublishVolume", kind="delay", seconds=1))
     assert host.run("node", "release", "--wait", "80s")[0] == 0
     assert attachments(fleet, host) == []
+
+
+@pytest.fixture
+def slow_host(fleet, monkeypatch):
+    monkeypatch.setattr("tests.csi.fleet._AGENT", Program("tests.node.frontends.slow_search", ()))
+    host = node(fleet)
+    fleet.volume()
+    return host
+
+
+def last_step(host):
+    return re.findall(r"step\W+(\w*(?:publish|bind))", host.text().partition("search_began")[2])[-1:]
+
+
+def test_a_container_that_comes_during_an_unmount_gets_a_mount_that_stays(slow_host):
+    docker = Engine(slow_host)
+    docker.mount("db1")
+    docker.unmount("db1")
+    until(lambda: "search_began" in slow_host.text(), slow_host.text)
+
+    path = docker.mount("db1", "2")
+
+    assert last_step(slow_host) == ["publish"]
+    assert (path / "data").read_text() == "precious"
+
+
+def test_a_mount_that_takes_an_unmount_back_ends_with_a_path_that_stays(slow_host):
+    path = slow_host.user / "db"
+    assert slow_host.run("mount", "db1", str(path))[0] == 0
+    slow_host.run("unmount", str(path), "--wait", "0s")
+    until(lambda: "search_began" in slow_host.text(), slow_host.text)
+
+    assert slow_host.run("mount", "db1", str(path))[0] == 0
+
+    assert last_step(slow_host) == ["bind"]
+    assert (path / "data").read_text() == "precious"
 
 
 @pytest.mark.parametrize("keep_deleted", ["0s", "1h"], ids=["destroyed", "into-the-bin"])

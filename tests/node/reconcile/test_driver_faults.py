@@ -169,6 +169,25 @@ def test_a_publish_that_timed_out_and_is_carried_out_late_is_undone(world: World
     until(lambda: not world.target().exists(), "nothing is left at the target")
 
 
+def test_a_volume_that_returns_at_once_and_fails_to_mount_can_leave_again(world: World) -> None:
+    """The servers still list it as staged when it returns, but every call has had its answer."""
+    world.volume()
+    world.start_driver()
+    world.start_agent(clean_apart_seconds=0.2, late_seconds=3600)
+    mount(world)
+    world.published()
+    release(world)
+    world.gone()
+    world.faults(Fault(call="NodeStageVolume", kind="fails", times=1000))
+    world.want(attachment(claim("a2"), staged=True))
+    until(lambda: "a fault of the test" in world.error(), "the failure is told")
+
+    world.want(attachment(state="leaving", staged=True))
+
+    until(lambda: (report := world.report()) and not report.attachments, world.error)
+    assert world.mounts(world.staging()) == 0
+
+
 def test_a_dead_drivers_child_may_still_mount_the_volume(world: World) -> None:
     """A new driver finds nothing to unmount meanwhile, and no other host may have the volume."""
     world.volume()

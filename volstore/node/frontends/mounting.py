@@ -431,7 +431,7 @@ class Mounting:
         if allocation_id in self._undoing:
             return None
         for key, target in self.claims.targets(allocation_id).items():
-            if target.progress.phase == DONE:
+            if self._reconciler.is_usable(key, allocation_id):
                 point = target.path or self._reconciler.paths.target(key, allocation_id)
                 return (target.path or target.directory(point), target) if self._reconciler.table().at(point) else None
         return None
@@ -495,10 +495,11 @@ class Mounting:
     def _reached(self, found: Claimed) -> list[str]:
         """Return the names of the steps that a mount has completed."""
         record = self._reconciler.records.get(found.key)
+        is_reported = found.target is not None and found.target.state == PUBLISHED
         steps = {
             "attached": found.attachment.state == ATTACHED,
             "staged": record is not None and record.stage.phase == DONE,
-            PUBLISHED: found.target is not None and found.target.state == PUBLISHED,
+            PUBLISHED: is_reported and self._reconciler.is_usable(found.key, found.claim.allocation_id),
         }
         return [name for name, done in steps.items() if done]
 

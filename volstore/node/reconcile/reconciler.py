@@ -33,7 +33,7 @@ from volstore.node.reconcile import observe, transitions
 from volstore.node.reconcile.observe import look
 from volstore.node.reconcile.operations import CALLS, Operations
 from volstore.node.reconcile.paths import Paths, VolumeKey
-from volstore.node.reconcile.record import ABSENT, Record, Seen, Target
+from volstore.node.reconcile.record import ABSENT, DONE, Record, Seen, Target
 from volstore.node.reconcile.record_store import RecordStore
 from volstore.node.reconcile.replicated import FROZEN, ReplicatedDisks
 from volstore.node.reconcile.steps import (
@@ -43,6 +43,7 @@ from volstore.node.reconcile.steps import (
     PUBLISH,
     STAGE,
     STAGING,
+    TAKING_FROM_USERS,
     TELL,
     UNBIND,
     UNSTAGE,
@@ -104,7 +105,7 @@ class VolumeState:
       the servers have processed the report, and it must not get a new record.
     - `secrets` and `options` are the confidential values that the plugin was given, which are removed from its error
       messages. They are kept here because the work has no secrets for a volume that is leaving.
-    - `step` is the kind of the running step, and `hurried` says that a forced unmount waits for it.
+    - `step` is the running step, and `hurried` says that a forced unmount waits for it.
     - `controller` describes the controller's CSI call that the volume waits for, and since when on the event loop's
       clock.
     """
@@ -119,7 +120,7 @@ class VolumeState:
     forgotten: int | None = None
     secrets: tuple[str, ...] = field(default=(), repr=False)
     options: tuple[str, ...] = field(default=(), repr=False)
-    step: str = ""
+    step: Step | None = None
     hurried: bool = False
     controller: tuple[str, float] = ("", 0.0)
     _call: _CsiCall | None = None
@@ -371,7 +372,7 @@ class Reconciler:
     def _lock_for_controller(self, key: VolumeKey) -> asyncio.Lock:
         """Return the volume's lock for an attach or detach. After a forced unmount the node's plugin is told of it
         afterwards, and that CSI call is cut short so that it can't hold up the detach."""
-        if (volume := self._volume(key)).step == TELL:
+        if (volume := self._volume(key)).step is not None and volume.step.kind == TELL:
             volume.hurry()
         return volume.lock
 
@@ -474,6 +475,8 @@ class Reconciler:
             if desired is None or (volume.forgotten == desired.epoch and not wanted(desired)):
                 return None, None, seen
             record = transitions.rebuilt(desired, seen, self._boot_id)
+            if volume.forgotten is not None:  # The record isn't lost. It was removed after all CSI calls had ended.
+                record = transitions.calls_over(record)
             if not record.nothing_left:
                 # Report the volume from now on, even if its plugin stays down for a long time.
                 self.records[key] = record
@@ -588,7 +591,7 @@ class Reconciler:
                     begun = functools.partial(self._begun, key, record)
                     stays_sealed = functools.partial(self._stays_sealed, key)
                     worker = self._worker(volume.secrets + volume.options, volume.calling, stays_sealed)
-                    volume.step, volume.hurried = step.kind, is_hurried(step, desired, record)
+                    volume.step, volume.hurried = step, is_hurried(step, desired, record)
                     try:
                         record, outcome = await worker.do(step, record, seen, desired, plugin, on_begin=begun)
                     except NotWritten as failed:
@@ -596,7 +599,7 @@ class Reconciler:
                 self.records[key] = record
                 self._note(key, volume, step, record, outcome)
         finally:
-            volume.task, volume.step = None, ""
+            volume.task, volume.step = None, None
             self._to_report.set()
 
     def _stays_sealed(self, key: VolumeKey, target: Target) -> bool:
@@ -740,6 +743,18 @@ class Reconciler:
             if allocation_id in record.targets and (why := self.replicated.why_closed(key)):
                 return why
         return await self._dead_mounts.look_at(allocation_id)
+
+    def is_usable(self, key: VolumeKey, item: str) -> bool:
+        """Return whether a target is set up, and no running step is about to remove it.
+
+        Neither the claim nor the last report can tell that. A step that began for a released claim goes on if the
+        release is taken back, and the target looks complete while that step searches for its users.
+        """
+        step = self._volumes[key].step if key in self._volumes else None
+        target = self.records[key].targets.get(item) if key in self.records else None
+        if target is None or (step is not None and step.item == item and step.kind in TAKING_FROM_USERS):
+            return False
+        return target.progress.phase == DONE and (not target.path or target.bound is not None)
 
     def awaited(self, key: VolumeKey) -> Awaited | None:
         """Return the CSI call that a volume is waiting for, if there is any."""

@@ -32,6 +32,7 @@ CLEAN_UP = "clean_up"
 TELL = "tell"
 CHECK_FREE = "check_free"
 FORGET = "forget"
+TAKING_FROM_USERS = frozenset({UNBIND, HIDE, UNPUBLISH, CLEAN_UP})
 
 STAGING = ""
 """The item of the steps that concern the whole volume. The item of a target's step is the allocation's ID."""

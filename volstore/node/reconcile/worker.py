@@ -147,7 +147,7 @@ class StepWorker:
 
     async def _must_be_unused(self, step: steps.Step, record: Record, desired: Attachment | None) -> None:
         """Raise HostRefused if the step would take a target away from its users."""
-        if step.kind not in (steps.UNBIND, steps.HIDE, steps.UNPUBLISH, steps.CLEAN_UP) or step.item == steps.STAGING:
+        if step.kind not in steps.TAKING_FROM_USERS or step.item == steps.STAGING:
             return
         if not self.host.is_blocked(record, step.item):  # Otherwise the search would find the users of another device.
             await self._must_be_last_mount(step.item, record, desired)
