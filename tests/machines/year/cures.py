@@ -2,10 +2,12 @@
 
 import re
 
+from tests.machines.pools import FILE
 from volstore.protocol.phrases import WENT_BACK
 
 _DOES_NOT_APPLY = re.compile(
     r"for good|shall stay off|new address|journalctl|if it has a bad sector|Once the other|give .* up with"
+    r"|If it is lost|if its disk is new|\bDISK\b"  # No host has a disk to add.
 )
 _FOR_SERVERS = re.compile(r"volstore (volume|service|operator|node drain) |restic -r ")
 """Only these commands may run in the hub, which shares its files and its systemd with the machine of the tests."""
@@ -32,9 +34,18 @@ def follow(site, problem):
     for command, name in (commands := commands_in(text)):
         assert "blkdiscard" not in command or site.has_bad_sector, f"No sector is bad, but {text}"
         place = site if _FOR_SERVERS.match(command) else site.hosts[name or _host_of(site, problem)]
-        done = place.run(command)
-        site.say(f"    typed: {command}" + (f": {done.stdout.strip()}" if done.returncode else ""))
+        done = place.run(typed := _with_size(site, command))
+        site.say(f"    typed: {typed}" + (f": {done.stdout.strip()}" if done.returncode else ""))
     return bool(commands)
+
+
+def _with_size(site, command):
+    """Health leaves each SIZE to the owner. This owner adds little, because the guests' disks are small."""
+    if command.startswith("volstore volume expand --size SIZE "):
+        present = site.api("GET", f"/v1/volume/csi/{command.split()[-1]}")["Capacity"]
+        return command.replace("SIZE", f"{present // 2**20 + 32}MiB")
+    larger_file = f"$(($(stat -c %s {FILE}) / {2**20} + 128))MiB"
+    return command.replace("--replicated SIZE", f"--replicated {larger_file}").replace("+SIZE", "+32m")
 
 
 def _host_of(site, problem):
