@@ -61,6 +61,7 @@ def is_leaving(refusal: str) -> bool:
     return bool(_LEAVING.search(refusal))
 
 
-# Why a server isn't ready. cluster/member/lost_logs.py writes this phrase itself, as it can't import volstore.
+# Why a server isn't ready. cluster/member/ writes these phrases itself, as it can't import volstore.
 
 WENT_BACK = "went back in time"
+ADD_AGAIN = "add it again"

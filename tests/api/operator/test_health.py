@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -129,3 +130,10 @@ def test_each_trouble_of_a_server_keeps_its_identity_while_its_figures_change():
     for free in (1 << 20, 2 << 20):
         found = judged(*changed("s2", disk_free_bytes=free, log_fault="full"))
         assert [problem.id for problem in found.problems] == ["server/s2/log", "server/s2/full-disk"]
+
+
+def test_a_server_that_must_join_anew_is_sent_to_a_section_that_the_manual_has():
+    why = "this disk went back in time: remove 's3', empty its data directory, and add it again"
+    for servers in (with_peer(refused=why), changed("s3", fault=why)):
+        assert texts(judged(*servers))[0].endswith(f'{why}. For the commands, see "A lost disk" in docs/recovery.md')
+    assert "\n## A lost disk\n" in (Path(__file__).parents[3] / "docs/recovery.md").read_text()

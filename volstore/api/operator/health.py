@@ -18,6 +18,7 @@ from volstore.common.text import command_line
 from volstore.common.units import format_duration
 from volstore.core.problem import NOTICE, PROBLEM, Problem, declare
 from volstore.core.state import State
+from volstore.protocol.phrases import ADD_AGAIN
 
 SERVER = declare(
     "server",
@@ -110,7 +111,13 @@ def judge(asked: ServerStatus, reports: Sequence[Report]) -> ClusterHealth:
 
 def _verdict(tolerance: int, found: Sequence[tuple[str, str]]) -> ClusterHealth:
     """`found` has the subject and the text of each problem."""
-    return ClusterHealth(not found, tolerance, tuple(Problem(SERVER, text, subject=subject) for subject, text in found))
+    problems = tuple(Problem(SERVER, _with_manual(text), subject=subject) for subject, text in found)
+    return ClusterHealth(not found, tolerance, problems)
+
+
+def _with_manual(text: str) -> str:
+    """The commands that replace a server depend on how it was installed, so only the manual can give them."""
+    return f'{text}. For the commands, see "A lost disk" in docs/recovery.md' if text.endswith(ADD_AGAIN) else text
 
 
 def silent_server(problem: Problem) -> str:
