@@ -21,8 +21,9 @@ from volstore.core.failover.rows import Switch
 from volstore.core.legacy.fall_backs import PutFenceDevice
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.standbys.queue import next_up
+from volstore.protocol.backup_jobs import NO_RESTIC, RESTIC_ATTRIBUTE
 from volstore.protocol.fence_agents import targets
-from volstore.protocol.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
+from volstore.protocol.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE, OFF_SECONDS, STATUS_SECONDS
 from volstore.server.leader.duties import steps
 
 
@@ -30,9 +31,10 @@ def switch(program="fence_apc", **options):
     return Switch(program=program, options=options)
 
 
-def register(machine, id):
+def register(machine, id, **more):
     told = managed(id, attaches=False)
-    machine.done(replace(told, node=replace(told.node, attributes={ATTRIBUTE: "/usr/sbin", GROUPS_ATTRIBUTE: "true"})))
+    attributes = {ATTRIBUTE: "/usr/sbin", GROUPS_ATTRIBUTE: "true", **more}
+    machine.done(replace(told, node=replace(told.node, attributes=attributes)))
 
 
 @pytest.fixture
@@ -109,6 +111,29 @@ def test_groups_grow_from_a_device_of_the_release_and_need_a_new_agent(machine):
     assert (devices.NO_RUNNER in problems(machine), "hunter2" in repr((device, device.groups))) == (True, False)
     register(machine, "b")
     assert problems(machine) == ""
+
+
+def lease_seconds(machine):
+    return (fence(machine).lease_until - machine.state.log_time) // 10**9
+
+
+def test_only_an_agent_that_wakes_a_sleeping_host_runs_fence_amt_and_has_the_time_for_that(machine):
+    machine.done(AdoptLevel(12))
+    register(machine, "b")
+    machine.done(SetFenceDevice("a", switch("fence_amt", ip="a")))
+    assert devices.NO_RUNNER in problems(machine)
+    assert devices.NO_RUNNER in machine.do(RequestPowerOff("a")).text
+    machine.done(SetNodeStatus("a", "down"))
+    assert [begin(machine, executor).status for executor in "bc"] == [409, 409]
+    register(machine, "b", **{RESTIC_ATTRIBUTE: NO_RESTIC})
+    assert lease_seconds(begun(machine)) == 2 * OFF_SECONDS + 3 * STATUS_SECONDS + 20
+
+
+@pytest.mark.parametrize(("level", "never_suspended"), [(11, False), (12, True)])
+def test_any_agent_runs_fence_amt_at_a_released_level_or_if_the_host_never_sleeps(machine, level, never_suspended):
+    machine.done(AdoptLevel(level))
+    machine.done(SetFenceDevice("a", replace(switch("fence_amt", ip="a"), never_suspended=never_suspended)))
+    assert lease_seconds(begun(machine)) == OFF_SECONDS + 2 * STATUS_SECONDS + 20
 
 
 def test_an_old_agent_never_runs_a_hypervisors_program(machine):

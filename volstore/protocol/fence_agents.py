@@ -47,11 +47,11 @@ _NO_PROOF = {
     "stops a container, while the kernel that has the mounts goes on": _programs("docker"),
 }
 """The programs that volstore refuses, grouped by the reason that the user is told."""
-
-# The servers' state machine reads the lists above, so they never change. Only warnings and node agents read these two.
-_ALSO_CUT_POWER = _programs("lindypdu shelly_gen2")
 _CALL_SLEEP_OFF = _programs("amt")
 """These programs say "off" for a machine that sleeps, and that writes again when it wakes."""
+
+# The servers' state machine reads the lists above, so they never change. Only warnings read the next list.
+_ALSO_CUT_POWER = _programs("lindypdu shelly_gen2")
 
 
 def no_proof(program: str) -> str:

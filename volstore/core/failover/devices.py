@@ -14,7 +14,8 @@ from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.wording import node_name
-from volstore.protocol.fence_agents import doubts_off, no_proof, targets
+from volstore.protocol.backup_jobs import RESTIC_ATTRIBUTE
+from volstore.protocol.fence_agents import calls_sleep_off, doubts_off, no_proof, targets
 from volstore.protocol.fence_devices import (
     GROUPS_ATTRIBUTE,
     LONGEST_SECONDS,
@@ -92,7 +93,13 @@ def can_run(state: State, node_id: str, device: FenceDevice) -> bool:
     node = state.node(node_id)
     if node is None or node_id == device.node_id or not can_execute(state, node_id):
         return False
-    return GROUPS_ATTRIBUTE in reported(node).attributes or is_plain(device)
+    attributes = reported(node).attributes
+    may_sleep = any(calls_sleep_off(switch.program) and not switch.never_suspended for switch in device.switches)
+    # Agents before 0.4.0 take a sleeping host for switched off. All later agents have this attribute, even without
+    # restic.
+    if state.has(levels.SLEEPING_HOSTS) and may_sleep and RESTIC_ATTRIBUTE not in attributes:
+        return False
+    return GROUPS_ATTRIBUTE in attributes or is_plain(device)
 
 
 def has_runner(state: State, device: FenceDevice) -> bool:

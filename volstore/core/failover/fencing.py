@@ -21,7 +21,7 @@ from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.wording import node_name
-from volstore.protocol.fence_agents import doubts_off
+from volstore.protocol.fence_agents import calls_sleep_off, doubts_off
 from volstore.protocol.fence_devices import OFF_SECONDS, STATUS_SECONDS
 
 SECOND = 10**9
@@ -42,11 +42,12 @@ has given up."""
 SILENT = "it was silent, and something waited for its automatic volume"
 
 
-def lease_of(device: rows.FenceDevice) -> int:
+def lease_of(device: rows.FenceDevice, *, wakes_sleepers: bool = False) -> int:
     """Return how many nanoseconds an attempt needs if each of the device's programs uses its whole time limit."""
     seconds = 10
     for switch in device.switches:
-        rounds = 2 if doubts_off(switch.program) and not switch.never_suspended else 1
+        doubted = doubts_off(switch.program) or (wakes_sleepers and calls_sleep_off(switch.program))
+        rounds = 2 if doubted and not switch.never_suspended else 1
         seconds += switch.status_seconds + rounds * (switch.off_seconds + switch.status_seconds)
     return seconds * SECOND + MARGIN
 
@@ -163,7 +164,8 @@ def begin(state: State, node_id: str, node_index: int, executor: str) -> Refusal
     )
     lease = LEASE
     if state.has(levels.FENCES_IN_GROUPS):
-        fence, lease = _with_cause(state, rows.caused(fence), heard=node.status != "down"), lease_of(device)
+        fence = _with_cause(state, rows.caused(fence), heard=node.status != "down")
+        lease = lease_of(device, wakes_sleepers=state.has(levels.SLEEPING_HOSTS))
     _put(
         state,
         replace(

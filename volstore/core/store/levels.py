@@ -166,6 +166,9 @@ PROVIDERS_COME_LATER = 12
 """A volume that was registered before any node named its plugin's provider can still be changed afterwards."""
 NOTIFICATIONS = 12
 """The log records what the owner was told. Without that record, every server would send every message."""
+SLEEPING_HOSTS = 12
+"""If a fence program calls a sleeping host "off", only a node agent that knows this runs the program, and the attempt
+has time to wake the host."""
 
 
 @dataclass(frozen=True, slots=True)
