@@ -7,6 +7,7 @@ import json
 import os
 import re
 import signal
+import socket
 import time
 
 import pytest
@@ -59,7 +60,7 @@ def test_a_mounted_volume_serves_a_restart_without_servers_and_a_release_waits_f
 
 @pytest.fixture
 def slow_host(fleet, monkeypatch):
-    monkeypatch.setattr("tests.csi.fleet._AGENT", Program("tests.node.frontends.slow_search", ()))
+    monkeypatch.setattr("tests.csi.fleet._AGENT", Program("tests.node.frontends.slow_agent", ()))
     host = node(fleet)
     fleet.volume()
     return host
@@ -81,16 +82,43 @@ def test_a_container_that_comes_during_an_unmount_gets_a_mount_that_stays(slow_h
     assert (path / "data").read_text() == "precious"
 
 
+def unmount_without_waiting(host, path):
+    """Hangs up once the servers have the release, as Ctrl-C does."""
+    with socket.socket(socket.AF_UNIX) as client, client.makefile() as lines:
+        client.connect(str(host.socket))
+        client.sendall(json.dumps({"Do": "unmount", "What": str(path), "Wait": 80}).encode() + b"\n")
+        assert any(json.loads(line).get("Text") == "released" for line in lines)
+        client.shutdown(socket.SHUT_WR)
+        lines.read()
+
+
 def test_a_mount_that_takes_an_unmount_back_ends_with_a_path_that_stays(slow_host):
     path = slow_host.user / "db"
     assert slow_host.run("mount", "db1", str(path))[0] == 0
-    slow_host.run("unmount", str(path), "--wait", "0s")
-    until(lambda: "search_began" in slow_host.text(), slow_host.text)
+    unmount_without_waiting(slow_host, path)
 
     assert slow_host.run("mount", "db1", str(path))[0] == 0
 
     assert last_step(slow_host) == ["bind"]
     assert (path / "data").read_text() == "precious"
+
+
+def test_a_container_does_not_join_a_mount_whose_release_is_on_its_way(slow_host):
+    unmount_without_waiting(slow_host, slow_host.mount())
+
+    path = Engine(slow_host).mount("db1")
+
+    until(lambda: not (slow_host.user / "db1").exists(), slow_host.text)
+    assert (path / "data").read_text() == "precious"
+
+
+def test_a_second_reader_waits_until_the_mount_is_read_only(fleet, slow_host):
+    fleet.faults(Fault(call="NodePublishVolume", kind="ignores_readonly"))
+    docker = Engine(slow_host)
+    with docker.send("Mount", {"Name": "db1.read-only", "ID": "1"}):
+        until(lambda: "remount_began" in slow_host.text(), slow_host.text)
+
+        assert os.statvfs(docker.mount("db1.read-only", "2")).f_flag & os.ST_RDONLY
 
 
 @pytest.mark.parametrize("keep_deleted", ["0s", "1h"], ids=["destroyed", "into-the-bin"])

@@ -30,13 +30,13 @@ HOLD = Hold(
 )
 
 
-def holds(*, taken="", cut_off=False, closed="", stays=True, lives=True, shows=True, **claimed):
+def holds(*, taken="", cut_off=False, closed="", stays=True, lives=True, shows=True, usable=True, **claimed):
     """The holds of a host on which one `volstore run` has the volume."""
     replicated = Mock(is_cut_off=lambda key: cut_off, why_closed=lambda key: closed)
     found = Mock(claim=claim(ID, **claimed), attachment=work())
     claims = Mock(targets=lambda id: {"disk": target()}, find=lambda id: found, of_volume=lambda *key: [found])
     return Holds(
-        Mock(why_taken=lambda key: taken, replicated=replicated),
+        Mock(why_taken=lambda key: taken, replicated=replicated, is_usable=lambda key, id: usable),
         Mock(claims=claims, stays=lambda claim: stays),
         Mock(allocations=Mock(id=lambda wanted: "a new claim")),
         HoldTable(),
@@ -70,7 +70,7 @@ async def test_a_command_is_killed_only_after_a_fence_or_the_death_of_its_run(mo
     assert (holds(**facts)._must_go(HOLD), killed) == ((0, [HOLD.cgroup]) if is_killed else (None, []))
 
 
-@pytest.mark.parametrize("facts", [{"taken": "fenced"}, {"released": True}, {"stays": False}])
+@pytest.mark.parametrize("facts", [{"taken": "fenced"}, {"released": True}, {"stays": False}, {"usable": False}])
 async def test_no_hold_begins_on_a_volume_that_is_leaving(facts):
     with pytest.raises(RequestFailed, match=r"is being (taken away|unmounted)"):
         await holds(**facts)._begin(HOLD)

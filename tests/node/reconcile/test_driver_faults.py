@@ -188,6 +188,17 @@ def test_a_volume_that_returns_at_once_and_fails_to_mount_can_leave_again(world:
     assert world.mounts(world.staging()) == 0
 
 
+def test_a_volume_that_returns_at_once_leaves_nothing_behind_at_its_next_unmount(world: World) -> None:
+    world.volume()
+    world.start_driver()
+    world.start_agent(clean_apart_seconds=3600, late_seconds=3600)
+    for is_listed_as_staged in (False, True):
+        world.want(attachment(claim("a1"), staged=is_listed_as_staged))
+        world.published()
+        release(world)
+        world.gone()
+
+
 def test_a_dead_drivers_child_may_still_mount_the_volume(world: World) -> None:
     """A new driver finds nothing to unmount meanwhile, and no other host may have the volume."""
     world.volume()

@@ -250,7 +250,8 @@ class Update:
     """One line of progress for the client that made a request.
 
     The usual values of `kind` are "step" for a completed step, "waits" for a reason to wait, and "path" for the final
-    mount point. `index` is the log index at which a claim was granted. `details` are further fields of the line.
+    mount point. `index` is the log index at which a claim was granted or released. `details` are further fields of the
+    line.
     """
 
     kind: str

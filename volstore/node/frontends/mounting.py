@@ -59,6 +59,8 @@ _SECONDS_A_REQUEST = 0.01
 _CLAIM_LOOK_SECONDS = 0.1
 _FIRST_WORK_SECONDS = 2.0
 """A mount waits at least this long for a newly started node agent to learn its claims from the servers."""
+_RELEASE_SECONDS = 3.0
+"""An unmount waits at least this long for the answer to its release, as a release that was sent may take effect."""
 _UNMOUNT_PREFIX = "unmount-"
 
 log = structlog.get_logger()
@@ -162,6 +164,9 @@ class Mounting:
         self._is_growing = is_growing
         self._ending: Counter[str] = Counter()
         """The number of running unmounts, by allocation."""
+        self._releases: dict[str, float] = {}
+        """By allocation, the log index of an unmount's release that the node's work doesn't show yet. The index is
+        infinite while the unmount waits for the servers' answer."""
         self._asking: Counter[str] = Counter()
         """The number of running mount requests, by allocation."""
         self._made: dict[str, bool] = {}
@@ -210,6 +215,7 @@ class Mounting:
         for id in self.unmounts:
             if self.claims.find(id) is None and id not in self._undoing and not self.claims.targets(id):
                 self.unmounts.discard(id)
+        self._releases = {id: index for id, index in self._releases.items() if not self._knows(index)}
 
     def _complete(self, allocation_id: str, wanted: WantedMount) -> asyncio.Task[None]:
         self._own.pop(allocation_id, None)
@@ -221,9 +227,13 @@ class Mounting:
         if wanted.path and allocation_id == self._allocations.id(wanted):
             self.unmounts.add(allocation_id)
 
-    def _knows(self, index: int) -> bool:
+    def _knows(self, index: float) -> bool:
         """Return whether the node's work includes the servers' changes up to this log index."""
         return self._reconciler.work is not None and self._reconciler.work.index >= index
+
+    def _is_release_coming(self, allocation_id: str) -> bool:
+        """Return whether the work still shows a claim in force, although an unmount has sent its release."""
+        return self.claims.is_taken(allocation_id) and not self._knows(self._releases.get(allocation_id, 0))
 
     def _has_seen(self, index: int) -> bool:
         """Return whether the last report was made from work that includes the changes up to this log index."""
@@ -311,6 +321,7 @@ class Mounting:
         """
         allocation_id = self._allocations.id(wanted)
         deadline = asyncio.get_running_loop().time() + wanted.wait
+        await self._until_release_shows(allocation_id, max(wanted.wait, _RELEASE_SECONDS))
         if (there := self._there(allocation_id)) is not None:
             path, target = there
             _must_agree(wanted, "mounted", read_only=target.read_only)
@@ -363,6 +374,15 @@ class Mounting:
         if failure is not None:
             raise RequestFailed(f"{failure}{await self._left(allocation_id, undoing, claimed=claimed)}", failure.reason)
 
+    async def _until_release_shows(self, allocation_id: str, seconds: float) -> None:
+        """Wait until the work shows an earlier unmount, so that it can be taken back. Raises RequestFailed."""
+        try:
+            async with asyncio.timeout(seconds):
+                while self._is_release_coming(allocation_id):
+                    await self._news()
+        except TimeoutError:
+            raise RequestFailed("an earlier unmount there still waits for the servers: try again later") from None
+
     def _leaves(self, wanted: WantedMount, allocation_id: str) -> bool:
         """Return whether another claim on the volume is being unmounted on this host."""
         found = self.claims.of_volume(wanted.namespace, wanted.volume)
@@ -375,7 +395,8 @@ class Mounting:
     def stays(self, claim: Claim) -> bool:
         """Return whether the claim isn't released, and no running request may be about to release it."""
         id = claim.allocation_id
-        return not claim.released and not any(id in some for some in (self._made, self._undoing, self._ending))
+        is_released = claim.released or self._is_release_coming(id)
+        return not is_released and not any(id in some for some in (self._made, self._undoing, self._ending))
 
     async def until_holds_have_claimed(self) -> None:
         """Wait until each running request for a hold either has its claim in the node's work, or has failed."""
@@ -601,29 +622,34 @@ class Mounting:
             raise RequestFailed(f"volume {found[0].volume_id} is in use here by {holders}: end that first")
         if found:
             self._note_unmount(wanted_by(found[0]), found[0].allocation_id)
+            self._releases[found[0].allocation_id] = math.inf
             updates = self._end(wanted_by(found[0]), found[0].allocation_id, reasons, force=force)
         elif force or orphans.goes(self._reconciler, left[0]):
             self._note_unmount(_adopted(left[0].target), left[0].item)
             updates = self._remove(left[0].key, left[0].item, reasons, force=force)
         else:
             raise RequestFailed(f"{what}: {orphans.why(self._reconciler, left[0])}")
-        released = not found
+        released, deadline = not found, asyncio.get_running_loop().time() + wait
         try:
-            async with asyncio.timeout(wait):
+            async with asyncio.timeout(wait if released else max(wait, _RELEASE_SECONDS)) as limit:
                 async for update in updates:
-                    released = True
+                    if not released:
+                        released, self._releases[found[0].allocation_id] = True, update.index
+                        limit.reschedule(deadline)
                     yield update
         except TimeoutError:
             if not released:
                 raise RequestFailed(
-                    "no server answers, so it isn't released and stays mounted: try again later"
+                    "no server answers, so it stays mounted, unless a slow server still releases it: try again later"
                 ) from None
             back = bool(found) and self.claims.is_set_up(found[0].allocation_id)
             hint = ", unless you take that back by volstore mount" if back else ""
             raise RequestFailed(f"{reasons.last()}; the node agent goes on trying{hint}") from None
         finally:
-            if not released and self.claims.is_taken(found[0].allocation_id):
-                self.unmounts.discard(found[0].allocation_id)
+            if not released:
+                self._releases.pop(found[0].allocation_id, None)
+                if self.claims.is_taken(found[0].allocation_id):
+                    self.unmounts.discard(found[0].allocation_id)
 
     def _named(self, what: str, namespace: str) -> list[Claim]:
         """Return the claims at a path, or the claims of a volume. The claims of holds count only if there is no
@@ -661,7 +687,7 @@ class Mounting:
         self._ending[allocation_id] += 1
         try:
             index = await self._claiming.release(wanted, allocation_id, force=force)
-            yield Update("step", "released")
+            yield Update("step", "released", index)
             async for update in self._go(
                 wanted, allocation_id, found.key if found else None, index, reasons, force=force
             ):

@@ -494,7 +494,9 @@ class Holds:
         after a crash."""
         if why := self._why_lost(hold.allocation_id):
             raise RequestFailed(f"volume {hold.key.volume} is being taken away: {why}")
-        if (found := self._claims.find(hold.allocation_id)) is not None and not self._mounting.stays(found.claim):
+        id = hold.allocation_id
+        is_usable = any(self._reconciler.is_usable(volume, id) for volume in self._claims.targets(id))
+        if not is_usable or ((found := self._claims.find(id)) is not None and not self._mounting.stays(found.claim)):
             raise RequestFailed(f"volume {hold.key.volume} is being unmounted here: try again")
         old = self.get(hold.key)
         if old is not None and hold.key.kind == CONTAINER:

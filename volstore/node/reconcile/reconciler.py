@@ -474,9 +474,7 @@ class Reconciler:
         if record is None:
             if desired is None or (volume.forgotten == desired.epoch and not wanted(desired)):
                 return None, None, seen
-            record = transitions.rebuilt(desired, seen, self._boot_id)
-            if volume.forgotten is not None:  # The record isn't lost. It was removed after all CSI calls had ended.
-                record = transitions.calls_over(record)
+            record = self._rebuilt(key, desired, seen)
             if not record.nothing_left:
                 # Report the volume from now on, even if its plugin stays down for a long time.
                 self.records[key] = record
@@ -509,6 +507,14 @@ class Reconciler:
         self._wake_at_end_of_backoffs(volume, now)
         return None, record, seen
 
+    def _rebuilt(self, key: VolumeKey, desired: Attachment, seen: Seen) -> Record:
+        """Make a record for a volume that has none. If this node agent has removed the last record itself, no CSI call
+        is in doubt, and the mounts that the servers still list are gone."""
+        if self._volume(key).forgotten is not None:
+            claims = [replace(claim, reported=False) for claim in desired.claims]
+            desired = replace(desired, staged=False, claims=claims)
+        return transitions.rebuilt(desired, seen, self._boot_id)
+
     def _why_held_back(self, key: VolumeKey, step: Step) -> str:
         """Return why a step must wait for its replicated disk, or "". A call that hung on a frozen disk would have no
         answer, and might keep the volume from other nodes for LATE_SECONDS."""
@@ -528,9 +534,7 @@ class Reconciler:
             shown, unchecked = False, key in self._inherited
         if nameless or (record is None and (shown or (unchecked and self.plugins.get(key.plugin_id) is not None))):
             taken = desired or Attachment(plugin_id=key.plugin_id, external_id=key.external_id, state=LEAVING)
-            record = self.records[key] = transitions.given_up(
-                record or transitions.rebuilt(taken, seen, self._boot_id), nameless
-            )
+            record = self.records[key] = transitions.given_up(record or self._rebuilt(key, taken, seen), nameless)
         if record is not None and key in self._revoked:
             self._revoked[key] = True
         return record
@@ -753,6 +757,9 @@ class Reconciler:
         step = self._volumes[key].step if key in self._volumes else None
         target = self.records[key].targets.get(item) if key in self.records else None
         if target is None or (step is not None and step.item == item and step.kind in TAKING_FROM_USERS):
+            return False
+        mounts = self.table().at(self.paths.target(key, item)) if target.read_only else ()
+        if mounts and not mounts[-1].read_only:  # The plugin has ignored the mode, and a further step corrects that.
             return False
         return target.progress.phase == DONE and (not target.path or target.bound is not None)
 
