@@ -94,7 +94,7 @@ test-machines: $(READY)
 	$(BIN)/python -m tests.machines.image
 	$(BIN)/python -m pytest tests/machines $(ARGS)
 
-# Overlapping faults and upkeep on three guests, under five laws: make year ARGS="--minutes 60 --seed 1"
+# Overlapping faults and upkeep on three guests, under five laws: make year ARGS="--minutes 90 --seed 1"
 year: export PYTHONDONTWRITEBYTECODE =
 year: $(READY)
 	$(BIN)/python -m tests.machines.year $(ARGS)

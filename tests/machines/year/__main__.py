@@ -1,4 +1,4 @@
-"""`make year ARGS="--minutes 60 --seed 1"`. The exit code is 1 if a law is broken."""
+"""`make year ARGS="--minutes 90 --seed 1"`. The exit code is 1 if a law is broken."""
 
 import argparse
 import os

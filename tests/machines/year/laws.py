@@ -96,7 +96,7 @@ def becomes_clean(site):
 def backups_restore(site):
     """Follows the manual's "Restore without volstore" in the hub, as a guest needs a minute for each backup."""
     backups = site.api("GET", "/v1/volumes/backups")
-    before, site.backed_up = site.backed_up, {backup["VolumeID"] for backup in backups}
+    before, site.backed_up = site.backed_up, {backup["VolumeID"] for backup in backups} & set(_FILES)
     with under(RESTORES):
         assert before <= site.backed_up, f"All backups of {before - site.backed_up} are gone."
     for backup in backups:

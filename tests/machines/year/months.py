@@ -94,6 +94,7 @@ class Months:
     def check(self):
         site = self._site
         site.say("the faults have ended")
+        site.clock.sleep(10)  # A kill returns at once, before its service has stopped or its unit has started again.
         laws.becomes_clean(site)
         laws.all_is_there(site)
         laws.backups_restore(site)

@@ -146,11 +146,13 @@ def restored_image(site, service, random):
 
 
 def damaged_backup_target(site, service, random):
-    """A repository loses its largest file. The next backup must notice, because it would share that file."""
+    """A repository loses its largest new file. The next backup must notice, because it would share that file."""
+    older = set(site.backups.rglob("*"))
     _write_file(site, "ledger")
     site.insist("volstore volume backup create ledger")
-    newest = max(site.api("GET", "/v1/volumes/backups"), key=lambda backup: backup["Time"])
-    max((site.backups / newest["Folder"]).glob("data/*/*"), key=lambda file: file.stat().st_size).unlink()
+    backups = (backup for backup in site.api("GET", "/v1/volumes/backups") if backup["VolumeID"] == "ledger")
+    newest = max(backups, key=lambda backup: backup["Time"])
+    max(set((site.backups / newest["Folder"]).glob("data/*/*")) - older, key=lambda file: file.stat().st_size).unlink()
     site.attempt("volstore volume backup create ledger", seconds=0)
     laws.backups_restore(site)
     laws.becomes_clean(site)

@@ -86,7 +86,7 @@ class Site:
         return not done.returncode
 
     def insist(self, command):
-        assert self.attempt(command, PATIENCE), f"{command} keeps failing"
+        assert self.attempt(command, PATIENCE * self.clock.slowdown), f"{command} keeps failing"
 
     def api(self, method, path):
         """Asks each server in turn, until one of them answers."""
@@ -97,7 +97,7 @@ class Site:
             tries = (self.run(f"{curl} -X {method} 'https://{address}:4646{path}'") for address in addresses)
             return next((done.stdout for done in tries if not done.returncode), "")
 
-        return json.loads(until(answer, f"a server answers {path}", PATIENCE))
+        return json.loads(until(answer, f"a server answers {path}", PATIENCE * self.clock.slowdown))
 
     # Looking
 

@@ -28,6 +28,8 @@ def new_units(site, host, random):
 
 
 def _install_service(site, host, service):
+    # The command needs the node agent, which the host's last fault may have killed.
+    site.tools.until(lambda: site.tools.succeeds(host, "systemctl is-active volstore-node"), "the node agent runs")
     host.sh(f"cd /; volstore service install {arguments_of(service, site.image_version)}")
 
 
