@@ -5,6 +5,7 @@ import re
 import subprocess
 import tempfile
 import time
+from functools import partial
 from pathlib import Path
 
 from tests.machines.replicas import late_files
@@ -66,7 +67,12 @@ def all_is_there(site):
         serves(site, service, holder)
         with under(KEPT):
             for volume in volumes:
+                site.tools.until(partial(_have_one_size, site, volume, holder, standby), "both copies have grown")
                 site.tools.compare_bytes(holder, standby, volume)
+
+
+def _have_one_size(site, volume, *hosts):
+    return len({host.sh(f"blockdev --getsize64 {site.tools.data_device(host, volume)}") for host in hosts}) == 1
 
 
 def becomes_clean(site):

@@ -171,7 +171,9 @@ def careless_update(site, service, random):
         site.insist("volstore service start pg")
         for host in (standby, holder):
             host.sh("systemctl stop volstore-run-pg")
-        assert standby.run("volstore run pg /mnt/pg -- true").returncode, "The database could start without its log."
+        tried = standby.run("volstore run pg /mnt/pg -- true")
+        assert tried.returncode, "The database could start without its log."
+        assert "wal" in tried.stdout, f"The run has failed for another reason: {tried.stdout}"
     for host in (standby, holder):
         host.sh("systemctl start volstore-run-pg")
     return holder, lambda: None
