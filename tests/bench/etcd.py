@@ -15,11 +15,11 @@ from tests.process.agents import free_ports, until
 
 
 @contextmanager
-def etcd(program: str, folder: Path) -> Iterator[list[str]]:
-    """The members' client URLs."""
+def etcd(program: str, folder: Path, *, plain: bool) -> Iterator[list[str]]:
+    """The members' client URLs. With `plain`, clients need no TLS."""
     ports = free_ports(6)
     peers = [f"https://127.0.0.1:{port}" for port in ports[:3]]
-    clients = [f"https://127.0.0.1:{port}" for port in ports[3:]]
+    clients = [f"{'http' if plain else 'https'}://127.0.0.1:{port}" for port in ports[3:]]
     cluster = ",".join(f"e{n}={url}" for n, url in enumerate(peers))
     environment = {k: v for k, v in os.environ.items() if not k.startswith("ETCD_")}
     running: list[subprocess.Popen[bytes]] = []
@@ -32,7 +32,8 @@ def etcd(program: str, folder: Path) -> Iterator[list[str]]:
             command += ["--initial-cluster", cluster, "--initial-cluster-state", "new", "--log-level", "error"]
             command += ["--peer-client-cert-auth", "--peer-trusted-ca-file", str(certificates().authority)]
             command += ["--peer-cert-file", str(own.certificate), "--peer-key-file", str(own.key)]
-            command += ["--cert-file", str(own.certificate), "--key-file", str(own.key)]
+            if not plain:
+                command += ["--cert-file", str(own.certificate), "--key-file", str(own.key)]
             with (folder / f"e{n}.log").open("wb") as log:
                 running.append(subprocess.Popen(command, stdout=log, stderr=log, env=environment))
         yield clients

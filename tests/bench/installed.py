@@ -68,3 +68,13 @@ def installed(folder: Path, count: int, *flags: str) -> Iterator[list[Agent]]:
             server.start()
         bootstrap(servers[0].url)
         yield servers
+
+
+@contextmanager
+def with_plain_http(folder: Path, count: int, *flags: str) -> Iterator[list[Agent]]:
+    """As `installed`, but the servers' clients need neither TLS nor a token."""
+    with agents(folder, count, f"--raft-multiplier={SETUP_RAFT_MULTIPLIER}", *flags) as servers:
+        for server in servers:
+            server.flags += certificates().flags(server.name)
+            server.start()
+        yield servers

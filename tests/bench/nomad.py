@@ -39,9 +39,10 @@ def nomad_version(program: str) -> str:
 class NomadAgent:
     """A server or a client, with the methods of volstore's `Agent`."""
 
-    def __init__(self, command: list[str], folder: Path, role: dict[str, object]) -> None:
+    def __init__(self, command: list[str], folder: Path, role: dict[str, object], *, plain: bool) -> None:
         http, rpc, serf = free_ports(3)
-        self.url, self.raft, self.serf = f"https://127.0.0.1:{http}", f"127.0.0.1:{rpc}", f"127.0.0.1:{serf}"
+        self.url = f"{'http' if plain else 'https'}://127.0.0.1:{http}"
+        self.raft, self.serf = f"127.0.0.1:{rpc}", f"127.0.0.1:{serf}"
         self.process: subprocess.Popen[bytes] | None = None
         self._folder = folder
         self._command = [*command, "agent", f"-config={folder}.json"]
@@ -57,8 +58,8 @@ class NomadAgent:
             "disable_update_check": True,
             "consul": dict.fromkeys(("auto_advertise", "server_auto_join", "client_auto_join"), False),
             "autopilot": {"cleanup_dead_servers": False},  # a killed server returns with its vote
-            "tls": {"rpc": True, "http": True, **files},
-            "acl": {"enabled": True},
+            "tls": {"rpc": True, "http": not plain, **files},
+            "acl": {"enabled": not plain},
             **role,
         }
         folder.with_suffix(".json").write_text(json.dumps(settings, default=str))
@@ -78,15 +79,18 @@ class NomadAgent:
 
 
 @contextmanager
-def nomad(program: str, folder: Path) -> Iterator[list[NomadAgent]]:
-    """The servers, started. After an error, the ends of all logs are printed."""
+def nomad(program: str, folder: Path, *, plain: bool) -> Iterator[list[NomadAgent]]:
+    """The servers, started. With `plain`, their clients need neither TLS nor a token.
+
+    After an error, the ends of all logs are printed.
+    """
     if [name for _, name in socket.if_nameindex() if _is_up(name)] != ["lo"]:
         raise RuntimeError("Nomad is started only in a network namespace with nothing but loopback")
     servers: list[NomadAgent] = []
     for name in ("s1", "s2", "s3"):
         joining = {"server_join": {"retry_join": [servers[0].serf], "retry_interval": "1s"}} if servers else {}
         role = {"enabled": True, "bootstrap_expect": 3, **joining}
-        servers.append(NomadAgent([program], folder / name, {"server": role}))
+        servers.append(NomadAgent([program], folder / name, {"server": role}, plain=plain))
     role = {
         "enabled": True,
         "servers": [server.raft for server in servers],
@@ -94,7 +98,7 @@ def nomad(program: str, folder: Path) -> Iterator[list[NomadAgent]]:
         "options": {"fingerprint.denylist": _ASKS_OTHERS, "driver.allowlist": "raw_exec"},
     }
     drivers = [{"raw_exec": {"config": {"enabled": True}}}]
-    client = NomadAgent([*_CONTAINED, program], folder / "c1", {"client": role, "plugin": drivers})
+    client = NomadAgent([*_CONTAINED, program], folder / "c1", {"client": role, "plugin": drivers}, plain=plain)
     with ExitStack() as running:
         for agent in (*servers, client):
             agent.start()

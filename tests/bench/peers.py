@@ -1,8 +1,8 @@
 """Three servers of volstore against three of Nomad, and against three members of etcd.
 
-All are on loopback, with mutual TLS between them, and sync on every disk. wrk asks over HTTPS with a token. A command
-carries about 400 bytes. The peers run side by side and get their load in turn, so that a ratio holds when the machine's
-speed drifts. Figures are medians of the rounds.
+All are on loopback, with mutual TLS between them, and sync on every disk. wrk asks over HTTPS with a token, except in
+the *plain* rows, which have clusters of their own. A command carries about 400 bytes. The peers run side by side and
+get their load in turn, so that a ratio holds when the machine's speed drifts. Figures are medians of the rounds.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ import aiohttp
 from tests.bench.bodies import as_go_sends_it
 from tests.bench.connections import request
 from tests.bench.etcd import etcd, etcd_leader, etcd_version
-from tests.bench.installed import bootstrap, client_session, installed
+from tests.bench.installed import bootstrap, client_session, installed, with_plain_http
 from tests.bench.loads import apart, grpc_puts, wrk
 from tests.bench.nomad import NomadAgent, nomad, nomad_version, run_plugin
 from tests.bench.options import Options
@@ -43,6 +43,8 @@ _SETTLES = 3.0
 _runs = count()
 
 Load = Callable[[], Figures]
+Puts = Callable[[int, int], Figures]
+"""A load of writes for etcd. It takes the number of clients, and the seconds."""
 
 
 class Servers:
@@ -123,8 +125,9 @@ class Servers:
         return took * 1000
 
 
-async def _volstore(session: aiohttp.ClientSession, stack: ExitStack, seconds: int) -> Servers:
-    agents = stack.enter_context(installed(_folder(stack), 3, "--min-heartbeat-ttl=1h"))
+async def _volstore(session: aiohttp.ClientSession, stack: ExitStack, seconds: int, *, plain: bool) -> Servers:
+    start = with_plain_http if plain else installed
+    agents = stack.enter_context(start(_folder(stack), 3, "--min-heartbeat-ttl=1h"))
     servers = Servers(session, agents, seconds)
     await servers.find_leader()
     await add_plugin(session, servers.leader.url)
@@ -136,8 +139,9 @@ def _folder(stack: ExitStack) -> Path:
 
 
 async def _in_turn(loads: Sequence[Load], rounds: int) -> list[Figures]:
-    """The medians of each load."""
+    """The medians of each load. The rates of all rounds are printed, to show how much they vary."""
     runs = [[await asyncio.to_thread(load) for load in loads] for _ in range(rounds)]
+    print("rounds:", "; ".join(" and ".join(short(found["per_s"]) for found in run) for run in runs), file=sys.stderr)
     return [{name: median(run[name] for run in results) for name in results[0]} for results in zip(*runs, strict=True)]
 
 
@@ -151,15 +155,19 @@ def against_nomad(options: Options) -> Iterator[Row]:
     if ensure("wrk"):
         sys.exit(2)
     yield from asyncio.run(_against_nomad(options, version))
+    yield asyncio.run(_plain_reads(options))
 
 
-async def _beside_nomad(session: aiohttp.ClientSession, stack: ExitStack, options: Options) -> tuple[Servers, Servers]:
+async def _beside_nomad(
+    session: aiohttp.ClientSession, stack: ExitStack, options: Options, *, plain: bool = False
+) -> tuple[Servers, Servers]:
     """Our servers and Nomad's, with the same volumes."""
     folder = _folder(stack)
-    theirs = Servers(session, stack.enter_context(nomad(options.nomad, folder)), options.seconds)
-    both = await _volstore(session, stack, options.seconds), theirs
+    theirs = Servers(session, stack.enter_context(nomad(options.nomad, folder, plain=plain)), options.seconds)
+    both = await _volstore(session, stack, options.seconds, plain=plain), theirs
     await theirs.find_leader()
-    bootstrap(theirs.leader.url)
+    if not plain:
+        bootstrap(theirs.leader.url)
     await run_plugin(session, theirs.leader.url, folder)
     for servers in both:
         await servers.fill(options.scaled(LISTED))
@@ -193,6 +201,14 @@ async def _against_nomad(options: Options, version: str) -> list[Row]:
             ]
 
 
+async def _plain_reads(options: Options) -> Row:
+    with ExitStack() as stack:
+        async with client_session() as session:
+            both = await _beside_nomad(session, stack, options, plain=True)
+            found = await _in_turn([partial(servers.reads, _ONE, 32) for servers in both], options.rounds)
+            return _row("plain reads at the leader, 32 clients", *found)
+
+
 def lost_leaders(options: Options) -> list[Row]:
     return asyncio.run(_lost_leaders(options, nomad_version(options.nomad)))
 
@@ -215,30 +231,47 @@ def against_etcd(options: Options) -> Iterator[Row]:
     """Each case is held against the fastest of etcd's versions, over JSON or gRPC."""
     if ensure("wrk", "h2load", *(() if options.etcd else ("etcd",))):
         sys.exit(2)
-    yield from asyncio.run(_against_etcd(options, options.etcd or ["etcd"]))
+    yield from asyncio.run(_against_etcd(options))
+    yield asyncio.run(_plain_registers(options))
 
 
 def _json_puts(url: str, clients: int, seconds: int) -> Figures:
     return wrk("put.lua", url, clients, seconds, f"{next(_runs):04}")
 
 
-async def _against_etcd(options: Options, programs: list[str]) -> list[Row]:
-    rows = []
+async def _beside_etcd(
+    session: aiohttp.ClientSession, stack: ExitStack, options: Options, *, plain: bool = False
+) -> tuple[Servers, dict[str, Puts]]:
+    """Our servers, and the ways to write to etcd by their names."""
+    ours = await _volstore(session, stack, options.seconds, plain=plain)
+    await ours.fill(1)
+    puts: dict[str, Puts] = {}
+    for program in options.etcd or ["etcd"]:
+        url = await etcd_leader(session, stack.enter_context(etcd(program, _folder(stack), plain=plain)))
+        puts[f"{etcd_version(program)}, JSON"] = partial(_json_puts, url)
+        puts[f"{etcd_version(program)}, gRPC"] = partial(grpc_puts, url)
+    return ours, puts
+
+
+async def _writes(case: str, ours: Servers, puts: dict[str, Puts], clients: int, options: Options) -> Row:
+    loads = [partial(put, clients, options.seconds) for put in puts.values()]
+    mine, *others = await _in_turn([partial(ours.registers, clients), *loads], options.rounds)
+    name, fastest = max(zip(puts, others, strict=True), key=lambda pair: pair[1]["per_s"])
+    return _row(f"{case}, {clients} client{'s' * (clients > 1)}", mine, fastest, f"; {name}")
+
+
+async def _plain_registers(options: Options) -> Row:
     with ExitStack() as stack:
         async with client_session() as session:
-            ours = await _volstore(session, stack, options.seconds)
-            await ours.fill(1)
-            puts = {}
-            for program in programs:
-                url = await etcd_leader(session, stack.enter_context(etcd(program, _folder(stack))))
-                puts[f"{etcd_version(program)}, JSON"] = partial(_json_puts, url)
-                puts[f"{etcd_version(program)}, gRPC"] = partial(grpc_puts, url)
-            for clients in (1, 32, 256):
-                loads = [partial(put, clients, options.seconds) for put in puts.values()]
-                mine, *others = await _in_turn([partial(ours.registers, clients), *loads], options.rounds)
-                name, fastest = max(zip(puts, others, strict=True), key=lambda pair: pair[1]["per_s"])
-                case = f"registers, {clients} client{'s' * (clients > 1)}"
-                rows.append(_row(case, mine, fastest, f"; {name}"))
+            ours, puts = await _beside_etcd(session, stack, options, plain=True)
+            return await _writes("plain registers", ours, puts, 32, options)
+
+
+async def _against_etcd(options: Options) -> list[Row]:
+    with ExitStack() as stack:
+        async with client_session() as session:
+            ours, puts = await _beside_etcd(session, stack, options)
+            rows = [await _writes("registers", ours, puts, clients, options) for clients in (1, 32, 256)]
             for case, load in (
                 ("registers through a follower", partial(ours.registers, 32, at_follower=True)),
                 ("registers whose head and body arrive separately", partial(ours.registers_apart, 32)),
