@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from volstore.core.acl.rights import MANAGEMENT, Acl
 from volstore.core.acl.rows import AclToken, Caller, GrantedToken
@@ -16,8 +16,7 @@ HOST_VOLUME_READ, HOST_VOLUME_CREATE = "host-volume-read", "host-volume-create"
 HOST_VOLUME_REGISTER, HOST_VOLUME_DELETE = "host-volume-register", "host-volume-delete"
 
 
-@dataclass(frozen=True, slots=True)
-class Rights:
+class Rights(Struct, frozen=True):
     """A caller's rights at one moment.
 
     `acl` has the rights from its policies. A caller that showed a node's secret has its hash in `node_secret_hash`.

@@ -5,8 +5,10 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Mapping
 
+from msgspec import Struct
+
 from volstore.core.acl.callers import PERMISSION_DENIED, TOKEN_NOT_FOUND, Rights, rights_of
-from volstore.core.acl.rows import MANAGEMENT_TYPE, Caller
+from volstore.core.acl.rows import MANAGEMENT_TYPE, AclToken, Caller
 from volstore.core.acl.tables import ANONYMOUS, Source
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
@@ -44,14 +46,25 @@ def secret_of(headers: Mapping[str, str]) -> str:
     return authorization[len(_BEARER) :].strip() if authorization.lower().startswith(_BEARER) else ""
 
 
+class _Found(Struct, frozen=True):
+    """A caller's token in the state of `index`, and the log time at which the token expires (0 for never)."""
+
+    index: int
+    token: AclToken | None = None
+    expiry: int = 0
+
+
+_NOTHING_FOUND = _Found(index=-1)
+
+
 class HttpCaller:
-    """The caller of one request. Its rights are looked up in the state each time.
+    """The caller of one request. Its rights follow the state, so they can end while the request runs.
 
     `restricted` is False while access control is off. `address` is the client's. A token expires by `clock` or by the
     state's log time, whichever is later. The repr hides the fields, because they include the hash of a secret.
     """
 
-    __slots__ = ("_accessor_id", "_clock", "_secret_hash", "_shown", "address", "node_id", "restricted")
+    __slots__ = ("_accessor_id", "_clock", "_found", "_secret_hash", "_shown", "address", "node_id", "restricted")
 
     def __init__(self, secret: str = "", address: str = "", *, restricted: bool, clock: Clock = lambda: 0) -> None:
         self.restricted = restricted
@@ -60,6 +73,7 @@ class HttpCaller:
         self._clock = clock
         self._accessor_id = ""
         self._shown = b""
+        self._found = _NOTHING_FOUND
         self.node_id = ""
         """The ID of the node whose secret the caller showed, once `identity` has run. It is "" for other callers."""
 
@@ -77,21 +91,39 @@ class HttpCaller:
 
     @property
     def accessor_id(self) -> str:
-        """The accessor ID of the caller's token, once `identity` has run. It is "" for nodes and anonymous callers."""
+        """The accessor ID of the caller's token, once that was looked up. It is "" for nodes and anonymous callers."""
         return self._accessor_id
 
     def now(self, state: State) -> int:
         return max(self._clock(), state.log_time)
 
+    def _token(self, state: State) -> AclToken | None:
+        """Return the caller's token, unless it is unknown or has expired.
+
+        A request asks many times, so the token is looked up again only after a command has changed the state.
+        """
+        if not self._secret_hash:
+            return None
+        found = self._found
+        if found.index != state.index:
+            token = state.access.token_of(self._secret_hash, state.log_time)
+            found = self._found = _Found(state.index, token, state.access.expiry(token) if token else 0)
+        if found.token is None or 0 < found.expiry <= self.now(state):
+            return None
+        self._accessor_id = found.token.accessor_id
+        return found.token
+
     def rights(self, state: State) -> Rights:
         """Return the caller's rights in `state`. Raises Denied if the token is unknown, removed or expired."""
-        rights = rights_of(state, self.identity(state), self.now(state) if self.restricted else 0)
+        if token := self._token(state):
+            return Rights(state.access.acl(token), token)
+        rights = rights_of(state, self.identity(state), state.log_time)
         if rights is None:
             raise Denied(*TOKEN_NOT_FOUND)
         return rights
 
     def is_management(self, state: State) -> bool:
-        token = state.access.token_of(self._secret_hash, self.now(state))
+        token = self._token(state)
         return token is not None and token.type == MANAGEMENT_TYPE
 
     def identity(self, state: State) -> Caller | None:
@@ -101,9 +133,7 @@ class HttpCaller:
             return None
         if not self._secret_hash:
             return Caller()
-        token = state.access.token_of(self._secret_hash, self.now(state))
-        if token is not None:
-            self._accessor_id = token.accessor_id
+        if token := self._token(state):
             return Caller(accessor_id=token.accessor_id)
         if node_id := state.access.node_of(self._secret_hash):
             self.node_id = node_id
@@ -147,12 +177,12 @@ class HttpCaller:
         A session counts as its token, and all tokens of one user's logins count as one caller. Otherwise a caller could
         multiply its limits.
         """
+        if token := self._token(state):
+            return state.access.origin(token).holder
         try:
             identity = self.identity(state)
         except Denied:
             identity = None
-        if identity is not None and identity.accessor_id:
-            return state.access.origin(state.access.tokens.rows[identity.accessor_id]).holder
         if identity is not None and (of_node := identity.node_secret_hash or self._shown):
             return f"node {of_node.hex()}"
         return f"address {client_of(self.address)}"
