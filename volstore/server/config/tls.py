@@ -158,12 +158,13 @@ def load_tls(
     contexts = [_context(files, server=server) for server in (True, False, True, False)]
     serving, dialling, https, client = contexts
     objection = objection or _rehearse(files, serving, dialling, member)
+    https.verify_mode = ssl.CERT_REQUIRED if verify_https_client else ssl.CERT_NONE
     for context in contexts:
-        revocations.guard(context)
+        if context.verify_mode != ssl.CERT_NONE:  # Otherwise the other side shows no certificate that could be revoked.
+            revocations.guard(context)
     raft = TlsContexts(serving, dialling, member, certificates.ROLES)
     # The certificates name members, and not hosts. The log's own handshake compares the member's name instead.
     raft.client.check_hostname = False
-    https.verify_mode = ssl.CERT_REQUIRED if verify_https_client else ssl.CERT_NONE
     https.set_alpn_protocols(["http/1.1"])
     expires = _end(path)
     first = next(certificate for certificate in reversed(path) if certificate.not_valid_after_utc == expires)
