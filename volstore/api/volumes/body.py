@@ -41,6 +41,8 @@ _MAY_BE_EMPTY = {
     "requestedtopologies.preferred": "preferred",
     "mountoptions.mountflags": "mount_flags",
 }
+_HAS_ANY_EMPTY_LIST = re.compile(rb"\[\s*+]").search
+"""This search is much faster than the next one, and rules out most bodies."""
 _HAS_EMPTY_LIST = re.compile(rb'(?:Required|Preferred|MountFlags)"\s*+:\s*+\[\s*+]').search
 _HAS_EMPTY_FIELD = re.compile(rb'"(?:Context|Parameters|Topologies)"\s*+:\s*+[\[{]\s*+[]}]').search
 
@@ -195,7 +197,8 @@ REGISTER = RegisterSchema()
 def read_volumes(body: bytes) -> tuple[Volume, ...]:
     """Read the volumes in the body of a register, and check only their form. Raises InvalidBody. The error for a
     missing definition begins like Nomad's, because clients look for those words."""
-    typed = _typed.read(body) if http.is_read_at_once(body) and not _HAS_EMPTY_LIST(body) else None
+    is_usual = http.is_read_at_once(body) and not (_HAS_ANY_EMPTY_LIST(body) and _HAS_EMPTY_LIST(body))
+    typed = _typed.read(body) if is_usual else None
     if typed is not None and not (any(volume.access_mode for volume in typed) and _HAS_EMPTY_FIELD(body)):
         return typed
     try:
