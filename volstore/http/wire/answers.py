@@ -11,7 +11,6 @@ from http import HTTPStatus
 from typing import cast
 
 from msgspec import Struct
-from msgspec.structs import astuple
 
 from volstore.http.json.replies import JSON, TEXT, Json, Reply, Stream, indented
 from volstore.http.limits.scheduler import next_slice
@@ -129,16 +128,16 @@ _date = _Date()
 
 def encode_head(answer: Answer) -> bytes:
     """The head of an HTTP/1.1 answer to GET, PUT, POST or DELETE, byte for byte as aiohttp sends it."""
-    status, headers, body, stream = astuple(answer)
-    lines = [f"HTTP/1.1 {status} {_REASONS.get(status, '')}", *map(": ".join, headers.items())]
-    if body and "Content-Type" not in headers:
-        lines.append("Content-Type: application/octet-stream")
-    length = f"Content-Length: {len(body)}" if stream is None else "Connection: close"
-    lines.append(f"{length}\r\nDate: {_date.now()}\r\n\r\n")
-    head = "\r\n".join(lines)
-    if head.count("\n") != len(lines) + 2:
+    lines = ""
+    for name, value in answer.headers.items():
+        lines += f"{name}: {value}\r\n"
+    if lines.count("\n") != len(answer.headers):
         raise ValueError("a header of an answer has a line break in it")
-    return head.encode()
+    if answer.body and "Content-Type" not in answer.headers:
+        lines += "Content-Type: application/octet-stream\r\n"
+    length = f"Content-Length: {len(answer.body)}" if answer.stream is None else "Connection: close"
+    reason = _REASONS.get(answer.status, "")
+    return f"HTTP/1.1 {answer.status} {reason}\r\n{lines}{length}\r\nDate: {_date.now()}\r\n\r\n".encode()
 
 
 def last_words(status: int, phrase: str, text: str, more: str = "") -> bytes:
