@@ -51,6 +51,7 @@ PARTS = {
     "nomad": Part(peers.against_nomad, "Nomad", offline=True),
     "leaders": Part(peers.lost_leaders, "Nomad", offline=True),
     "etcd": Part(peers.against_etcd, "etcd"),
+    "requests": Part(peers.other_requests, in_manual=False),
     "mounts": Part(mounts.rows, "against", in_manual=False),
     "storage": Part(storage.rows, in_manual=False),
     "copies": Part(copies.rows, "`cp -a` and a sync", in_manual=False),

@@ -271,7 +271,22 @@ async def _against_etcd(options: Options) -> list[Row]:
     with ExitStack() as stack:
         async with client_session() as session:
             ours, puts = await _beside_etcd(session, stack, options)
-            rows = [await _writes("registers", ours, puts, clients, options) for clients in (1, 32, 256)]
+            return [await _writes("registers", ours, puts, clients, options) for clients in (1, 32, 256)]
+
+
+def other_requests(options: Options) -> list[Row]:
+    """The rates that are held against no peer."""
+    if ensure("wrk"):
+        sys.exit(2)
+    return asyncio.run(_other_requests(options))
+
+
+async def _other_requests(options: Options) -> list[Row]:
+    rows = []
+    with ExitStack() as stack:
+        async with client_session() as session:
+            ours = await _volstore(session, stack, options.seconds, plain=False)
+            await ours.fill(1)
             for case, load in (
                 ("registers through a follower", partial(ours.registers, 32, at_follower=True)),
                 ("registers whose head and body arrive separately", partial(ours.registers_apart, 32)),
