@@ -7,6 +7,7 @@ import pytest
 
 from tests.core.kept.conftest import Site
 from tests.core.lifecycle.fleet import NODES
+from tests.core.machine import volume
 from volstore.api.attachments.storage import families
 from volstore.core.classes.rows import Schedule
 from volstore.core.kept.commands import RevertVolume
@@ -222,6 +223,12 @@ def test_a_disk_that_is_being_deleted_and_an_incomplete_list_raise_no_alarm(site
     assert site.kinds() == ["disk-gone"]
     site.done(DeleteVolume("default", "v"))
     assert (site.volume("v") is not None, site.kinds()) == (True, [])
+
+
+def test_a_volume_without_an_external_id_has_no_data_to_lose(site):
+    site.register(volume("only-a-record", external_id=""))
+    site.report()
+    assert (site.volume("only-a-record").external_id, site.kinds()) == ("", [])
 
 
 def test_one_node_lists_a_shared_storage_until_it_fails(site):

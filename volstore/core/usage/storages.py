@@ -180,9 +180,9 @@ class Homes:
 
 def without_disks(state: State, homes: Homes, volumes: Iterable[Volume]) -> Iterator[tuple[Volume, Storage]]:
     """Yield those of the volumes whose storage lacks their disk. A list says nothing about a disk that was made after
-    the list began, and a disk that is being deleted is meant to go."""
+    the list began, and a disk that is being deleted is meant to go. A volume without an external ID names no disk."""
     for volume in volumes:
-        storage = homes.of(volume)
+        storage = homes.of(volume) if volume.external_id else None
         lists = (said.report.contents for said in storage.said if said.is_current) if storage is not None else ()
         contents = next(filter(None, lists), None)
         if storage is None or contents is None or volume.external_id in contents.disks:
