@@ -278,7 +278,7 @@ def _delete(
     secrets: dict[str, str],
     detach: bool,
 ) -> None:
-    path = _path(volume_id, "/delete")
+    path, answer = _path(volume_id, "/delete"), {}
     if (kind or _kind_of(client, volume_id)) == "host":
         if secrets or detach or despite_snapshots:
             raise click.UsageError("--secret, --detach and --despite-snapshots are for CSI volumes")
@@ -294,8 +294,6 @@ def _delete(
                 _confirm_delete(client, volume_id)
             parameters = {"despite_snapshots": "true" * despite_snapshots}
             answer = once_unmounted(lambda: begin(client, "DELETE", path, parameters, secrets=secrets))
-            if answer.get("Operations") == []:
-                tell_of_bin(client, volume_id)
             try:
                 if not follow(client, answer, detach=detach):
                     return
@@ -305,6 +303,9 @@ def _delete(
                     # create.
                     raise
     echo(f'Successfully deleted volume "{volume_id}"!')
+    if answer.get("Operations") == []:
+        with failing("querying the bin"):
+            tell_of_bin(client, volume_id)
 
 
 def _confirm_delete(client: SyncClient, volume_id: str) -> None:
