@@ -81,7 +81,7 @@ def _volume(a: Host, b: Host, volume: str, what: str, files: int, size: int) -> 
     yield _beside(a, "the next backup, with no change", ours, by_hand, peaks)
     by_hand = f"{restic} restore latest --sparse --verify --target /srv/shared/by-hand-{volume}; sync -f /srv/shared"
     yield _beside(a, "a restore", f"volstore volume create {volume}-2 --from-backup {volume}", by_hand, peaks)
-    yield Row("restic's most memory in those three", max(peaks), " MiB", most=256)
+    yield Row("restic's peak memory in the three rows above", max(peaks), " MiB", most=256)
 
     a.sh(f"volstore unmount {volume}")
     b.sh(f"volstore mount {volume} /srv/elsewhere; {ours}; volstore unmount {volume}", 3600)
