@@ -165,6 +165,10 @@ def follow_time(state: State) -> None:
             _wake(state, operation)
     for plugin_id in sorted(plugins):
         operations.assign(state, plugin_id)
+    if state.has(levels.WAITING_JOBS_BEGIN):
+        # A job may wait for claims, standbys, drains or a node's rights, and most commands that change those assign no
+        # jobs. Log time keeps moving while an operation is unfinished, so no job is forgotten.
+        operations.assign_jobs(state)
 
 
 def _wake(state: State, operation: rows.VolumeOperation) -> None:

@@ -169,6 +169,8 @@ NOTIFICATIONS = 12
 SLEEPING_HOSTS = 12
 """If a fence program calls a sleeping host "off", only a node agent that knows this runs the program, and the attempt
 has time to wake the host."""
+WAITING_JOBS_BEGIN = 12
+"""The waiting jobs are also assigned when a standby leaves its queue, and with each step of log time."""
 
 
 @dataclass(frozen=True, slots=True)

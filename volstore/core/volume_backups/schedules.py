@@ -12,6 +12,7 @@ from volstore.core.facts.rows import VolumeFacts
 from volstore.core.lifecycle import guards, lives, operations, texts
 from volstore.core.lifecycle.rows import DONE, FAILED, QUEUED, SECOND, VolumeOperation
 from volstore.core.rules import short
+from volstore.core.standbys.rows import Standby
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.rows import RowChanged
@@ -200,6 +201,8 @@ def _follow(state: State, event: Event) -> None:
             _plan_again(state, facts.namespace, facts.volume_id)
         case RowChanged(old=VolumeOperation(ended=False) as begun, new=VolumeOperation(ended=True) as ended):
             _follow_end(state, begun, ended)
+        case RowChanged(old=Standby(), new=None) if state.has(levels.WAITING_JOBS_BEGIN):
+            operations.assign_jobs(state)  # A backup may have waited for this standby's service to start.
         case RowChanged(old=Repository() as before, new=after):
             if after is not None and after.damage and not before.damage:
                 _follow_damage(state, after)
