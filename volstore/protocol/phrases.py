@@ -20,6 +20,10 @@ def is_held_by_run(error: str) -> bool:
     return RUN_HOLD in error.partition(IN_USE_BY)[2]
 
 
+# What a node agent tells a `volstore run` that the servers may yet refuse.
+
+NOT_ANSWERED = "no server has answered yet"
+
 # The errors of a job that can't open a backup target.
 
 WRONG_PASSWORD = "wrong password"

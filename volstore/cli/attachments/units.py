@@ -18,6 +18,7 @@ from volstore.cli_common.arguments import SingleDash
 from volstore.cli_common.node_socket import answer
 from volstore.cli_common.output import Failed, complain, echo
 from volstore.common.text import command_line
+from volstore.protocol.phrases import NOT_ANSWERED
 
 if TYPE_CHECKING:
     from volstore.run.service import Service
@@ -74,12 +75,19 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
         if why := pull_missing(service):
             complain(f"Warning: this host may lack images of the service, because {why}")
         unit.enable(text)
-        if not unit.runs(command, directory):
-            if unit.is_running() and _runs_here(socket_path, service):
-                _warn_of_former_command(service)
-            else:
-                unit.restart()
-        echo(f"{unit.name}: {_first_news(unit, service)}")
+        status = None
+        if unit.runs(command, directory):
+            status = _first_news(unit, service)
+        elif unit.is_running() and _runs_here(socket_path, service):
+            _warn_of_former_command(service)
+            status = _first_news(unit, service)
+        # A run that systemd has started by itself may not be ready yet, or may end for a cause that has been mended
+        # since. So only the end of a run that is started here counts as a failure.
+        if status is None:
+            unit.restart()
+            if (status := _first_news(unit, service)) is None:
+                raise unit.failure()
+        echo(f"{unit.name}: {status}")
         echo(f"Its log: {unit.log}")
 
 
@@ -142,14 +150,15 @@ def _warn_of_former_command(service: Service) -> None:
     )
 
 
-def _first_news(unit: RunUnit, service: Service) -> str:
-    """Wait until the run has heard from its node agent, and return the run's status. Raises Failed if the run ends."""
+def _first_news(unit: RunUnit, service: Service) -> str | None:
+    """Wait until the servers have answered the run, and return the run's status, or None if the unit isn't active."""
+    unanswered = f"standby: {service.volume}", f"standby: {NOT_ANSWERED}"
     end = time.monotonic() + _QUEUE_SECONDS
     while True:
         time.sleep(1)
-        shown = unit.shown("SubState", "StatusText")
-        if shown["SubState"] != "running":
-            raise unit.failure()
-        is_early = shown["StatusText"] == f"standby: {service.volume}" or shown["StatusText"].startswith("mounting")
+        shown = unit.shown("ActiveState", "StatusText")
+        if shown["ActiveState"] not in ("active", "reloading"):
+            return None
+        is_early = shown["StatusText"] in unanswered or shown["StatusText"].startswith("mounting")
         if not is_early or time.monotonic() > end:
             return shown["StatusText"]

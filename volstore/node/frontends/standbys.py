@@ -24,7 +24,7 @@ from volstore.node.frontends.mounting import Mounting
 from volstore.node.frontends.recovery import SicknessRecovery
 from volstore.node.frontends.service_reports import ServiceReports, Witness
 from volstore.node.frontends.standings import inventory_in, keep_reporting, keep_reporting_inventory, take_standing
-from volstore.node.frontends.turns import NOT_ANSWERED, Run, ServiceTurns, run_of
+from volstore.node.frontends.turns import Run, ServiceTurns, run_of
 from volstore.node.holds import hold_users
 from volstore.node.holds.hold_users import Process
 from volstore.node.holds.holds import Holds
@@ -34,6 +34,7 @@ from volstore.node.reconcile.reconciler import FENCED, TAKEN_OVER, Reconciler
 from volstore.node.reconcile.replicated import CUT_OFF
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import RegistryUnavailable
+from volstore.protocol.phrases import NOT_ANSWERED
 from volstore.protocol.refusals import NO_VOLUME, NODE_UNREPORTED, UNKNOWN_FIELD
 from volstore.protocol.service_events import AILING, ENDED, FAILED, STUCK
 from volstore.protocol.work import Standby, Work

@@ -32,6 +32,7 @@ from volstore.node.holds.hold_users import Process
 from volstore.node.holds.holds import Holds
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.work import is_hold
+from volstore.protocol.phrases import NOT_ANSWERED
 from volstore.protocol.service_events import BLOCKED, KEPT, PASSED
 from volstore.protocol.work import ATTACHED, Inventory, Service, Standby, Standing, Work
 
@@ -46,7 +47,6 @@ BLOCKED_SECONDS = 30.0
 """How long a run may have its turn without starting the service before the node agent reports that as a problem."""
 REPORT_SECONDS = 2.0
 """How long the end of a turn waits for the servers to take the report about it."""
-NOT_ANSWERED = "no server has answered yet"
 _LOOK_SECONDS = 0.2
 _AGAIN_SECONDS = 2.0
 
