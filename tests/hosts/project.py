@@ -40,7 +40,8 @@ signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
 QUERIES = {"/": "select 1", "/order": "insert into orders default values returning id", "/all": "select id from orders"}
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
-        psql = [*glob.glob("/usr/lib/postgresql/*/bin/psql"), "-qAt", "host=db user=postgres connect_timeout=2", "-c"]
+        database = f"host=db user=postgres connect_timeout={60 if self.path == '/all' else 2}"  # /all is asked once
+        psql = [*glob.glob("/usr/lib/postgresql/*/bin/psql"), "-qAt", database, "-c"]
         done = subprocess.run([*psql, QUERIES[self.path]], capture_output=True)
         self.send_response(503 if done.returncode else 200)
         self.end_headers()
@@ -96,6 +97,10 @@ class Project:
 
     def obstacles(self):
         return {row["NodeName"]: row["Obstacle"] for row in self.lab.api("GET", "/v1/standbys") if row["Obstacle"]}
+
+    def could_take_over(self, host):
+        """This asks once. After a boot the host's old row vanishes with its obstacle before the new row comes."""
+        return any(row["NodeName"] == host.name and not row["Obstacle"] for row in self.lab.api("GET", "/v1/standbys"))
 
     def orders(self):
         """The orders that the client was told are stored: the host, the ID, and the time of the answer."""

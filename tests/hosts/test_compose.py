@@ -66,12 +66,12 @@ def test_a_client_of_the_project_keeps_every_order_through_each_fault(lab):
         a.power_cut()
         app.is_served_by(b)
         a.boot()  # Docker starts before volstore, and applies the restart policy outside the project.
-        assert "error while creating mount source path" in a.journal("docker")
+        until(lambda: "error while creating mount source path" in a.journal("docker"), "Docker logs the refusal")
         starts = "docker events --since 1 --until 0s --filter event=start"
         assert (a.sh(starts), "app-db-1" in b.sh(starts)) == ("", True)
         plug_into_switch(lab, a)
         app.is_served_by(b)
-        until(lambda: not app.obstacles(), "the fence of a has ended")
+        until(lambda: app.could_take_over(a), "the fence of a has ended")
         lab.volstore("volume", "move", "app", "a")
         app.is_served_by(a)
 

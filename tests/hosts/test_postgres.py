@@ -90,8 +90,12 @@ def test_a_client_of_one_address_keeps_every_commit_through_each_fault(disk, lab
     lab.register("pg")
     committed, before_off = lab.shared / "committed", {}
 
-    def queue():
-        return " ".join(f"{row['NodeName']}:{row['State']}" for row in lab.api("GET", "/v1/standbys"))
+    def queue(only_fit=False):
+        rows = [row for row in lab.api("GET", "/v1/standbys") if not (only_fit and row["Obstacle"])]
+        return " ".join(f"{row['NodeName']}:{row['State']}" for row in rows)
+
+    def logs(host, text):
+        until(lambda: text in host.journal(UNIT), f"{host.name} logs {text}")
 
     def commits():
         """The rows that the client was told are committed, each with the name of its server's host."""
@@ -107,8 +111,8 @@ def test_a_client_of_one_address_keeps_every_commit_through_each_fault(disk, lab
     def is_back(host, expected):
         host.boot()
         plug_into_switch(lab, host)
-        until(lambda: queue() == expected, f"{host.name} is the last standby")
-        until(lambda: not any(row["Obstacle"] for row in lab.api("GET", "/v1/standbys")), "its fence has ended")
+        # The host's row from before the boot has the same place, but also an obstacle.
+        until(lambda: queue(only_fit=True) == expected, f"{host.name} is the last standby, and isn't fenced", 120)
 
     with power_switch(lab, before_off) as fenced:
         for node in lab.api("GET", "/v1/nodes"):
@@ -122,20 +126,19 @@ def test_a_client_of_one_address_keeps_every_commit_through_each_fault(disk, lab
             until(lambda host=host: f"{host.name}:" in queue(), f"{host.name} is in the queue")
         until(lambda: a.run("pg_isready").returncode == 0, "PostgreSQL runs on a")
         assert queue() == "a:holding b:waiting c:waiting"
-        assert (
-            b.sh(f"systemctl show -P StatusText {UNIT}; systemctl is-active {UNIT}")
-            == "standby: pg is on node a\nactive\n"
-        )
+        status = f"systemctl show -P StatusText {UNIT}; systemctl is-active {UNIT}"
+        until(lambda: b.sh(status) == "standby: pg is on node a\nactive\n", "b has heard of the holder")
         postmaster = "$(head -1 /srv/pg/data/postmaster.pid)"
         assert a.sh(f"stat -fc %T /srv/pg; stat -c %U /proc/{postmaster}").split() == ["ext2/ext3", "postgres"]
 
         psql = f"PGPASSWORD=secret {block('psql').strip()} -qAt"
+        patient_psql = psql.replace("connect_timeout=2", "connect_timeout=60")
         host_name = (
             "create function host() returns text security definer return trim(pg_read_file('/etc/hostname'), E'\\n')"
         )
         a.sh("runuser -u postgres -- psql -c \"create user app password 'secret'\" -c 'create database app owner app'")
         a.sh(f'runuser -u postgres -- psql app -c "{host_name}"')
-        client.sh(f"{psql} -c 'create table orders (id serial primary key)'")
+        client.sh(f"{patient_psql} -c 'create table orders (id serial primary key)'")
         insert = "insert into orders default values returning id, host()"
         # A session whose server has lost its power would wait for TCP's time-out.
         session = f"echo '{insert} \\watch 0.05' | timeout 3 env {psql} >> /srv/shared/committed"
@@ -146,13 +149,13 @@ def test_a_client_of_one_address_keeps_every_commit_through_each_fault(disk, lab
         assert a.sh("volstore volume move pg b").endswith('Volume "pg" is on node b\n')
         comes_to(b)
         assert queue() == "b:holding c:waiting a:waiting"
-        assert "database system is shut down" in a.journal(UNIT)
+        logs(a, "database system is shut down")
         assert a.run("test -e /srv/pg").returncode == 1
 
         until(lambda: "health check passes" in b.journal(UNIT), "the start period is over")
         b.sh(f"kill -STOP {postmaster}")
         comes_to(c)
-        assert "stopping the command: its health check" in b.journal(UNIT)
+        logs(b, "stopping the command: its health check")
 
         c.sh(f"systemctl kill --kill-whom=main -s KILL {UNIT}")
         comes_to(a)
@@ -172,11 +175,11 @@ def test_a_client_of_one_address_keeps_every_commit_through_each_fault(disk, lab
         shut_down_disk(c, image, devices["c"])
         c.power_cut()
         comes_to(a, 180)
-        assert "automatic recovery in progress" in a.journal(UNIT)
+        logs(a, "automatic recovery in progress")
         is_back(c, "a:holding b:waiting c:waiting")
 
         client.sh("systemctl stop client")
-        stored = set(client.sh(f"{psql} -c 'select id from orders'").split())
+        stored = set(client.sh(f"{patient_psql} -c 'select id from orders'").split())
         told = [id for id, _ in commits()]
         assert len(set(told)) == len(told)
         assert set(told) <= stored

@@ -125,6 +125,8 @@ def test_a_container_that_a_script_has_detached_is_the_service(host, service, en
     service.is_detached()
     service.kill()
     service.has_left()
+    # `docker start` succeeds for as long as Docker takes the container for running.
+    until(lambda: not host.sh(f"docker ps -qf name={service.name}"), "Docker has noticed the container's end")
     assert host.run(f"{engine} start {service.name}").returncode
     assert service.log() == ["starts", "stops", "starts"]
 

@@ -91,7 +91,8 @@ def starts(app):
     """The host and the version of each start of the web server since the last call."""
     file = app.lab.shared / "app/starts"
     found = file.read_text().split()
-    file.write_text("")
+    if found:  # Otherwise the start for which a test waits could be erased unread.
+        file.write_text("")
     return found
 
 
@@ -119,12 +120,14 @@ def has_every_order(app):
 
 def test_health_names_what_stays_behind_a_crashing_worker_and_a_pruned_standby(app):
     a, b = app.hosts
+
+    def left_behind():
+        shown = app.lab.in_hub(f"curl -s {app.lab.servers[0]}/v1/operator/health")
+        return sorted(set(re.findall(r"the (?:folder (?=/)|volume (?=app_|mail))([\w/]+)", shown)))
+
+    until(left_behind, "the run has looked at the web server's container")
     is_healthy(app)
-    shown = app.lab.in_hub(f"curl -s {app.lab.servers[0]}/v1/operator/health")
-    assert sorted(set(re.findall(r"the (?:folder (?=/)|volume (?=app_|mail))([\w/]+)", shown))) == [
-        "/etc/app/logs",
-        "app_cache",
-    ]
+    assert left_behind() == ["/etc/app/logs", "app_cache"]
 
     b.sh("docker system prune -af")
     compose(a, "exec -d worker touch /crash")
@@ -214,7 +217,7 @@ def test_a_stopped_service_stays_down_and_loses_a_volume_only_when_its_owner_say
     app.lab.register("more")
     a.sh(detached.replace("--volume", "--volume more:/srv/more --volume"))
     assert b.run(detached).returncode
-    assert "service forget" in b.journal(UNIT)
+    until(lambda: "service forget" in b.journal(UNIT), "the log names the cure")
     a.sh("volstore service forget more")
     for host in (a, b):
         host.sh(detached)

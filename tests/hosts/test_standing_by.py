@@ -60,6 +60,7 @@ def test_containers_and_mounts_on_volumes_for_many_writers_stand_by(lab):
 
     # b's container has run before, as after an earlier failover. Then a gets all three volumes.
     b.sh(f"{start}; docker stop db")
+    until(lambda: not any(one["CurrentWriters"] for one in lab.api("GET", "/v1/volumes?type=csi")), "b has let go")
     a.sh(f"{start}; systemctl start srv-files.mount pod")
     until(lambda: alone() == ["db", "files", "pod"], "health says that nothing could take over", 90)
     for command in ("docker start db", "mount /srv/files", "volstore mount --wait 1s files /srv/other"):
