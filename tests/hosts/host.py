@@ -49,6 +49,8 @@ _FILES = {
     "/etc/systemd/system/containerd.service.d/lab.conf": "[Service]\nExecStartPre=\nLimitNOFILE=4096\n"
     "OOMScoreAdjust=0\n",
 }
+END_OF_JOURNAL = r"| grep -avE ' (containerd|dockerd)\[[0-9]+\]: time=\S+ level=info ' | tail -n 150"
+"""This follows `journalctl`. It leaves out Docker's routine lines, which would drown the cause of a failure."""
 _VOLSTORE = "#!/opt/volstore/bin/python\nimport sys\nfrom volstore.cli import main\nsys.exit(main())\n"
 _INIT = r"""
 set -e
@@ -206,7 +208,9 @@ class Host:
         self.sh(f'mkdir -p "$(dirname {path})"; printf %s {shlex.quote(text)} > {path}; chmod {mode} {path}')
 
     def journal(self, unit=None):
-        return self.run("journalctl --no-pager --no-hostname" + (f" -u {unit}" if unit else " -n 150")).stdout
+        """All that a unit has written so far. Without a unit, the end of the whole journal, for a failure's report."""
+        part = f"-u {unit}" if unit else END_OF_JOURNAL
+        return self.run(f"journalctl --sync; journalctl --no-pager --no-hostname {part}").stdout
 
     def engine(self, name):
         """Makes `podman` or `docker` ready, with the image `bb`."""

@@ -6,6 +6,7 @@ import json
 import os
 
 from tests.hosts.helpers import FENCE, QUIET, WRITER, running, set_up_docker
+from tests.hosts.host import END_OF_JOURNAL
 from tests.hosts.lab import until
 
 SHUTDOWNS = int(os.environ.get("LAB_SHUTDOWNS", "2"))
@@ -41,7 +42,7 @@ def shut_down_leaves_nothing(lab, host):
     host.shut_down()
     if left := left_on(lab, host):
         host.boot()
-        journal = host.run("journalctl --no-pager --no-hostname -b -1 -n 120").stdout
+        journal = host.run(f"journalctl --no-pager --no-hostname -b -1 {END_OF_JOURNAL}").stdout
         raise AssertionError(f"{journal}\n{left}")
 
 
