@@ -58,14 +58,17 @@ def test_clean_shutdowns_leave_no_volume_behind_also_with_live_restore(lab):
     a.engine("podman")
     a.sh(f"podman volume create --driver volstore db3; podman run -d {QUIET} -v db3:/data bb {WRITER}")
     a.sh("cd /srv/db; setsid sleep 999 > /dev/null 2>&1 &")
+    until((lab.shared / "db3/log").exists, "podman's container has set its trap, and writes")
 
     for number in range(SHUTDOWNS):
         if number:
             a.boot()
         until(lambda: running(a) == ["db"] and a.run("mountpoint /srv/db").returncode == 0, "all is up")
+        until((lab.shared / "db2/log").exists, "Docker's container has set its trap, and writes")
         assert a.sh("journalctl -b | grep 'ordering cycle' || true") == ""
         shut_down_leaves_nothing(lab, a)
         (lab.shared / "db2/last-words").unlink()
+        (lab.shared / "db2/log").unlink()
     assert (lab.shared / "db3/last-words").exists()
 
 
@@ -154,12 +157,14 @@ def test_a_fenced_host_kills_the_users_of_its_volumes_and_nothing_else(lab):
     a.sh(f"docker run -d {QUIET} --name by-path -v /srv/db:/data bb {WRITER}")
     a.sh(f"docker run -d {QUIET} --name watcher -v /:/host:ro bb sleep 999")
     for name, place in (("user", "/srv/db"), ("neighbour", "/srv/db2"), ("backup", "/srv/shared/db1")):
-        a.sh(f"systemd-run --unit {name} -p PrivateTmp=yes -p WorkingDirectory={place} sleep 999")
+        a.sh(f"systemd-run --unit {name} -p Type=exec -p PrivateTmp=yes -p WorkingDirectory={place} sleep 999")
 
     lab.api("PUT", f"/v1/node/{node_id(lab, a)}/fence", {"Force": True})
 
     until(lambda: "/var/lib/volstore/csi/" not in a.sh("cat /proc/mounts"), "the volumes have left")
-    assert running(a) == ["watcher"]
+    # Docker and systemd notice a death later, and Docker lists a container until its restart has been refused.
+    until(lambda: running(a) == ["watcher"], "only the watcher runs")
+    until(lambda: a.run("systemctl is-failed user").returncode == 0, "systemd has noticed the kill")
     assert a.run("systemctl is-active user neighbour backup").stdout.split() == ["failed", "active", "active"]
 
 
@@ -208,8 +213,13 @@ def test_options_for_one_volume_and_readers_on_several_hosts(lab):
     a.sh("docker volume create -d volstore -o owner=1000:1001 -o mode=0750 -o size=1GiB db1")
     a.sh(f"docker run -d {QUIET} --name db -u 1000 -v db1:/tmp bb sh -c 'echo one > /tmp/file; sleep 999'")
     until(lambda: a.run("docker exec db stat -c %u:%g:%a /tmp /tmp/file").stdout.startswith("1000:1001:750"), "owned")
-    status = json.loads(a.sh("docker volume inspect db1"))[0]["Status"]
-    assert status == {"Class": "fast", "Holder": "a", "Size": "1.0 GiB"}
+
+    def status():
+        """The node agent gives the server only a second for these details."""
+        found = json.loads(a.sh("docker volume inspect db1"))[0]["Status"]
+        return found != {"Error": "the registry doesn't answer"} and found
+
+    assert until(status, "the server answers") == {"Class": "fast", "Holder": "a", "Size": "1.0 GiB"}
 
     b.sh("podman volume create --driver volstore db1.read-only")
     assert "podman makes a read-only mount" in b.container("podman", "-v", "db1.read-only:/data", "bb", "true").stdout

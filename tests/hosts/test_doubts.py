@@ -29,8 +29,11 @@ def test_a_healthy_host_keeps_its_power_and_its_volume(lab):
     def health():
         return b.run("volstore operator health").stdout
 
+    def device(name):
+        return lab.api("GET", f"/v1/node/{ids[name]}/fence-device")
+
     def checks(name):
-        return [check["Result"] for check in lab.api("GET", f"/v1/node/{ids[name]}/fence-device")["Checks"]]
+        return [check["Result"] for check in device(name)["Checks"]]
 
     def processes_of_the_node_agent():
         return a.run("cat /sys/fs/cgroup/system.slice/volstore-node.service/cgroup.procs 2>/dev/null").stdout.split()
@@ -57,7 +60,7 @@ def test_a_healthy_host_keeps_its_power_and_its_volume(lab):
     # The host is cut off just after a wrong device's first check.
     set_device("a", "fence_wrong")
     until(lambda: checks("a") == ["off"], "the server has the device's check")
-    time.sleep(1)
+    until(lambda: "although it was heard" in device("a")["Problem"], "the server has had a heartbeat on time")
     a.link(False)
     until(lambda: "isn't fenced, and its services wait: its fence device isn't used" in health(), "health says why")
     assert (lab.api("GET", "/v1/fences"), queue()) == ([], "a:holding b:waiting")

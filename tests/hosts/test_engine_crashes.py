@@ -18,6 +18,8 @@ def test_kills_leave_no_claim_no_mount_and_no_local_volume(lab):
         lab.register(name)
         for host in lab.hosts:
             host.sh(f"podman volume create --driver volstore {name}")
+    # Docker makes a local volume if the node agent dies while Docker asks about a name for the first time.
+    b.sh("docker volume create --driver volstore rounds")
     # No Unmount ever comes for these two. Their holds run out during the rounds.
     a.sh(f"docker run -d {QUIET} --name lost -v docker:/data bb sleep 999; podman volume mount podman")
     a.sh("systemctl kill --kill-whom=main -s KILL docker; systemctl restart docker")

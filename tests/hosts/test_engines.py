@@ -100,6 +100,8 @@ def test_without_registry_and_agent_no_container_gets_another_volume(lab, a, b):
         assert starting.communicate(timeout=150)[0] == "idle"
     a.sh("docker rm late")
     until_nothing_is_left(lab)
+    # The other node agent may still pause between two tries, and the next tests need it.
+    until(lambda: "it is registered" in b.run("volstore node doctor").stdout, "beta has found the server again")
 
 
 def test_podman_that_missed_an_unmount_writes_into_no_bare_directory(lab, a):

@@ -49,16 +49,19 @@ def test_mount_umount_and_units_do_what_people_expect(module_lab, hosts):
     assert a.sh("grep -c ' /srv/db ' /proc/mounts") == "1\n"
     assert "Read-only file system" in a.run("echo lost > /srv/copy/file").stdout
     assert a.sh("volstore mounts").count("fstab") == 2
-    assert "network-online.target" in a.sh("systemctl show -p After srv-copy.mount")
+    until(lambda: "network-online.target" in a.sh("systemctl show -p After srv-copy.mount"), "systemd has its options")
     assert a.run("cd /srv/db; umount /srv/db").returncode == 32
 
     assert b.run("systemctl start srv-db.mount").returncode == 1
-    assert "node a (" in b.run("systemctl status --full srv-db.mount").stdout
+    assert "node a (" in b.run("journalctl --sync; systemctl status --full srv-db.mount").stdout
 
     a.sh("systemctl restart volstore-node; umount /srv/copy; systemctl stop srv-db.mount")
+    # Until the new node agent has its claims, it can't tell the server that the volume is leaving.
+    a.sh("volstore node wait")
     assert "fstab" not in a.sh("volstore mounts")
     assert b.sh("systemctl start srv-db.mount; cat /srv/db/file") == "kept\n"
-    assert a.sh("volstore mounts; ls -A /srv/db") == "Nothing is mounted\n"
+    assert a.sh("ls -A /srv/db") == ""
+    until(lambda: a.sh("volstore mounts") == "Nothing is mounted\n", "a has heard that its claim has ended")
     b.sh("systemctl stop srv-db.mount")
     until(lambda: not claimants(module_lab), "the claim is released")
 
@@ -83,7 +86,8 @@ def test_a_mount_that_is_stopped_while_it_waits_leaves_nothing(module_lab, hosts
     a.sh("systemctl kill -s STOP csi-dir; systemctl start --no-block srv-db.mount")
     until(lambda: claimants(module_lab), "it is claimed")
     a.sh("systemctl stop srv-db.mount; systemctl kill -s CONT csi-dir")
-    assert "stopped by SIGTERM" in a.journal("srv-db.mount")
+    # systemd waits only for mount(8), and not for its helper.
+    until(lambda: "stopped by SIGTERM" in a.journal("srv-db.mount"), "the helper says why it has ended")
     until(lambda: not claimants(module_lab), "the claim is released")
     assert "/srv/db" not in a.sh("cat /proc/mounts")
 
@@ -109,6 +113,6 @@ def test_a_shutdown_releases_the_volume_and_a_boot_mounts_only_what_fstab_has(mo
     assert claimants(module_lab) == ["a"]
     a.boot()
     until(lambda: not claimants(module_lab), "the claim of the earlier boot is released")
-    steps = a.sh("journalctl -b -u volstore-node -o cat")
+    steps = a.sh("journalctl --sync; journalctl -b -u volstore-node -o cat")
     assert '"unpublish"' in steps
     assert '"publish"' not in steps

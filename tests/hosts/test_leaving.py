@@ -82,6 +82,8 @@ def test_every_server_is_replaced_and_removed_hosts_are_as_before(lab):
     assert "Kept /var/log/volstore/audit.jsonl" in typed(s1, "volstore setup remove --yes")
     s4.link(up=False)
     until(lambda: "s4 does not answer" in s3.run("unset VOLSTORE_ADDR; volstore operator health").stdout, "s4 is away")
+    # If s4 was the leader, --force would take the election for a cluster that is gone.
+    until(lambda: s2.run("unset VOLSTORE_ADDR; volstore acl token list").returncode == 0, "s2 reaches a leader")
     assert "would have no majority" in s2.run("volstore setup remove --yes --force").stdout
     s4.link(up=True)
     until(lambda: s3.run("unset VOLSTORE_ADDR; volstore operator health").returncode == 0, "s4 is back")

@@ -65,6 +65,7 @@ def test_only_a_failure_of_the_host_or_a_request_switches_it_off(small_disk, lab
         until(lambda: holder() == ["a"], "a has the volume")
         b.sh("systemctl start db")
         until(lambda: len(lab.api("GET", "/v1/standbys")) == 2, "b waits")
+        until(lambda: a.run("test -e /run/volstore/lifeline.json").returncode == 0, "a has a stand-in for heartbeats")
 
         # Its disk stalls while it writes a record. Only the small disk is ever frozen.
         assert a.sh(f"findmnt -no SOURCE --mountpoint {STATE_DIR}").strip() == small_disk
@@ -101,6 +102,8 @@ def test_only_a_failure_of_the_host_or_a_request_switches_it_off(small_disk, lab
         c.boot()
         assert '"state": "shut-down"' in c.journal("volstore-node")
         until(lambda: b.sh("volstore server members").count("alive") == 3, "the server on c is back")
+        # That was the view of the server on a, but the leader's own connection to c decides.
+        until(lambda: lab.api("GET", "/v1/operator/health")["FailureTolerance"] == 1, "the leader reaches c")
         assert "fence_lab switched it off" in b.sh("volstore node fence --power-off a")
         until(lambda: holder() == ["b"], "b has the volume")
         assert set(fenced) == {"a"}
