@@ -25,9 +25,10 @@ IMPATIENT = """\
 [Service]
 ExecStart=
 ExecStart=/opt/volstore/bin/python -c "from volstore.node.frontends.engines import plugin; plugin.MOUNT_SECONDS = 3; \
-from volstore.cli import main; main(['node', 'run', '--config', '/etc/volstore/node.toml'])"
+from volstore.node.__main__ import main; raise SystemExit(main())" '[{}, "/etc/volstore/node.toml", "json"]'
 """
-"""A node agent that lets an engine wait for 3 s instead of 110."""
+"""A node agent that lets an engine wait for 3 s instead of 110. `volstore node run` would lose that change, because it
+replaces its process."""
 
 
 def node_id(lab, host):
@@ -122,6 +123,7 @@ def test_what_a_boot_without_servers_refused_starts_when_they_are_back(lab):
     a.boot()
     assert "Operation not permitted" in a.run("touch /srv/db/stray").stdout
     assert (running(a), running(a, "podman"), a.run("systemctl is-active db").stdout) == ([], [], "inactive\n")
+    a.sh("rm /etc/systemd/system/volstore-node.service.d/impatient.conf; systemctl daemon-reload")
     a.sh("systemctl restart volstore-node")
 
     lab.start_server()
