@@ -23,6 +23,8 @@ from volstore.linux.containers import DOCKER, Container, cgroup_of
 from volstore.linux.proc_stat import life_of
 
 ASK_SECONDS = 20.0
+BRIEF_SECONDS = 3.0
+"""The least time that an engine gets to answer during a shutdown."""
 START_SECONDS = 300.0
 """The time limit for starting a container or a mount unit, which includes its wait for the volume."""
 _ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root"}
@@ -118,12 +120,12 @@ async def container_name(container: Container) -> str:
     return str(name).lstrip("/")
 
 
-async def way_to_stop(container: Container) -> tuple[int, float | None]:
+async def way_to_stop(container: Container, patience: float = BRIEF_SECONDS) -> tuple[int, float | None]:
     """Return the signal with which the engine would stop the container, and the seconds that it would wait, if those
-    are set. Raises NotAnswered."""
+    are set. Raises NotAnswered, also after `patience` seconds."""
     if container.engine == DOCKER and not _docker_runs():
         raise NotAnswered("Docker has ended")
-    name, seconds = (await _inspected(container.engine, _STOP_FACTS, [container.id], seconds=3))[0]
+    name, seconds = (await _inspected(container.engine, _STOP_FACTS, [container.id], patience))[0]
     name = str(name or "TERM").upper()
     by_name = signal.Signals.__members__.get(name if name.startswith("SIG") else f"SIG{name}", signal.SIGTERM)
     return int(name) if name.isdecimal() else by_name, seconds

@@ -156,6 +156,9 @@ class Stopping:
         """
         clock = asyncio.get_running_loop().time
         latest = clock() + max(0, wait - UNMOUNT_SECONDS)
+        # Engines are slow while the whole host stops, and the wrong signal may cost a database its clean end. But most
+        # of the time must be left for the containers, in case an engine hangs.
+        ask_until = clock() + (latest - clock()) / 3
         kill_at: dict[Process, float] = {}
         while True:
             containers, others = await self._users(self._targets(volumes) - _of_runs(self._holds.every()))
@@ -163,7 +166,7 @@ class Stopping:
             groups += [(None, [process]) for process in others if strays and ".service" not in cgroup_of(process.pid)]
             for container, (first, *descendants) in groups:
                 if first not in kill_at:
-                    number, seconds = await _way_to_stop(container)
+                    number, seconds = await _way_to_stop(container, ask_until - clock())
                     log.info("user_stopped", container=container.id[:12] if container else "", process=first.pid)
                     hold_stop.send(first, number)
                     kill_at[first] = min(latest, clock() + seconds)
@@ -178,11 +181,11 @@ def _of_runs(holds: list[Hold]) -> set[str]:
     return {hold.target for hold in holds if hold.key.kind == RUN}
 
 
-async def _way_to_stop(container: Container | None) -> tuple[int, float]:
+async def _way_to_stop(container: Container | None, patience: float) -> tuple[int, float]:
     """Return the signal that stops a container or a process, and how many seconds to wait before SIGKILL."""
     if container is not None:
         # If the engine has already ended, the defaults below apply.
         with contextlib.suppress(hold_starters.NotAnswered):
-            number, seconds = await hold_starters.way_to_stop(container)
+            number, seconds = await hold_starters.way_to_stop(container, max(patience, hold_starters.BRIEF_SECONDS))
             return number, GRACE_SECONDS if seconds is None or seconds < 0 else seconds
     return signal.SIGTERM, GRACE_SECONDS
