@@ -109,7 +109,7 @@ def test_a_service_is_paused_without_a_failover_and_moves_in_the_middle_of_a_pau
         host.sh("systemctl start web")
         until(lambda host=host: host.name in dict(queue()), f"{host.name} is in the queue")
     wait_for_load(backups, "web")
-    until(lambda: "check passes" in a.sh("systemctl show -P StatusText web"), "the health check counts")
+    until(lambda: "check passes" in a.journal("web"), "the health check counts")
 
     backups.allow_pause("web", 60)
     with backups.stopped("web", IS_PAUSING) as (_, making):

@@ -156,7 +156,9 @@ def test_a_node_agent_that_is_killed_at_each_step_loses_nothing(lab):
     assert (inside(a, "db2"), inside(a, "db3"), states(lab, "db1")) == (first, second, ["good"] * 2)
     assert sorted(volume["ID"] for volume in lab.api("GET", "/v1/volumes?type=csi")) == ["db1", "db2", "db3"]
     assert PASSWORD not in a.sh("journalctl --no-pager") + (lab.directory / "server.log").read_text()
-    assert a.run(f"grep -rlF {PASSWORD} /var/lib/volstore /run/volstore /run/systemd/transient").stdout == ""
+    # The folders must exist, but the node agent and systemd may remove a file while grep searches.
+    folders = "/var/lib/volstore /run/volstore /run/systemd/transient"
+    assert a.run(f"ls -d {folders} >/dev/null; grep -rlsF {PASSWORD} {folders}").stdout == ""
 
 
 @pytest.mark.timeout(900)
@@ -175,15 +177,18 @@ def test_backups_give_way_to_a_service_and_outlast_their_volume_and_the_registry
     operation = lab.api("PUT", "/v1/volume/csi/db1/backup?detach=true", {})["Operations"][0]["ID"]
     pid = crawling(a)
     until(lambda: lab.api("GET", f"/v1/operation/{operation}").get("TotalBytes") == 5 << 20, "it shows progress")
+    trap(a, "hang", "--tag=data")  # Until the new host claims the volume, the old host may get the next attempt too.
     a.sh("volstore unmount db1")
     b.sh("volstore mount db1 /srv/db")
     assert a.run(f"kill -0 {pid}").returncode != 0
     until(lambda: states(lab, "db1") == ["good"], "the next holder makes the backup", 180)
+    a.sh("rm -f /run/traps/*")
     b.sh("volstore unmount db1")
 
     # After a move, no unchanged file is read.
     lab.volstore("operator", "backup", "save", "registry.snap")
     a.sh("volstore mount db1 /srv/db; volstore volume backup create db1; volstore unmount db1")
+    until(lambda: "backup_made" in a.journal("volstore-node"), "the journal has the backup")
     made = [
         json.loads(line) for line in a.sh("journalctl -o cat -u volstore-node").splitlines() if "backup_made" in line
     ]
@@ -193,6 +198,8 @@ def test_backups_give_way_to_a_service_and_outlast_their_volume_and_the_registry
     lab.volstore("operator", "backup", "restore", "--yes", "registry.snap")
     until(lambda: states(lab, "db1") == ["good"] * 2, "both backups are listed", 180)
     lab.volstore("operator", "failover", "resume")
+    # A delete is refused until both hosts have reported their mounts again, whereas a mount waits for that.
+    b.sh("volstore mount db1 /srv/again; volstore unmount db1")
 
     # A new volume of the same name gets a repository of its own.
     a.sh("volstore volume delete --yes db1; volstore volume create db1 --class default")
