@@ -4,8 +4,11 @@ import shutil
 
 import pytest
 
-from tests.machines.lab import at_once
+from tests.machines.clock import FAKETIME
+from tests.machines.cluster import Cluster
+from tests.machines.lab import Lab, at_once
 from tests.machines.three_hosts import ThreeHosts
+from tests.machines.year.beginning import SLOWDOWN
 
 FAULTS = {
     "power": (lambda host: host.power_cut(), lambda host: host.boot()),
@@ -15,6 +18,15 @@ FAULTS = {
 }
 CASES = [(role, fault) for role in ("holder", "standby") for fault in FAULTS]
 CASES += [("third", fault) for fault in ("power", "pause", "cable")]
+
+
+@pytest.fixture(scope="module")
+def cluster(guest_image):
+    """Three emulated servers need slow clocks. A kernel measures its clock's speed at its boot, so prepared guests
+    would keep the real speed."""
+    assert FAKETIME.exists(), "the package libfaketime isn't installed"
+    with Lab(guest_image, slowdown=SLOWDOWN) as lab:
+        yield Cluster(lab, new_guests=True)
 
 
 @pytest.fixture(scope="module")
@@ -31,6 +43,9 @@ def test_the_status_shows_two_current_copies(three):
     three.settle()
     assert "pg" in three.follow(5)
     assert three.on(three.hosts["c"], "volstore volume status pg").count("current") >= 2
+    # In a pipe, only a notice names the volume. The README's reader has a terminal, and sees the copies.
+    on_terminal = three.on(three.hosts["c"], "script -qec 'volstore status' /dev/null")
+    assert "1 of 1 replicated volume with two current copies" in on_terminal
 
 
 @pytest.mark.parametrize(("role", "fault"), CASES)
@@ -65,12 +80,14 @@ def test_all_hosts_lose_power_while_the_holder_serves_without_its_disk(three):
     """After the boot, the holder's disk works again, and looks whole. Only the standby's copy has the last commits."""
     holder, _ = three.settle()
     three.on(three.hosts["c"], "volstore operator failover pause")  # Otherwise the service is handed over.
-    holder.pool.fail()
-    three.until(lambda: "ds:Diskless/" in three.on(holder, "cat /proc/drbd"), "DRBD has detached the disk")
-    three.commits()
-    at_once(*(host.boot for host in three.hosts.values()))
-    three.settle()
-    three.on(three.hosts["c"], "volstore operator failover resume")
+    try:
+        holder.pool.fail()
+        three.until(lambda: "ds:Diskless/" in three.on(holder, "cat /proc/drbd"), "DRBD has detached the disk")
+        three.commits()
+        at_once(*(host.boot for host in three.hosts.values()))
+        three.settle()
+    finally:
+        three.on(three.hosts["c"], "volstore operator failover resume")
 
 
 def test_a_backup_brings_back_a_dropped_table(three):
