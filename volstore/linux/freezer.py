@@ -97,8 +97,17 @@ class Freezer:
                 guard.stdin.close()
                 with contextlib.suppress(subprocess.TimeoutExpired):  # subprocess collects the guard later.
                     guard.wait(_GUARD_SECONDS)
+        if guard is not None and guard.poll() is None:
+            self._kill_guard(guard)
         if guard is not None and not any(group.exists() for group in frozen):
             cgroups.remove_cgroup(self._guards_cgroup())
+
+    def _kill_guard(self, guard: subprocess.Popen[bytes]) -> None:
+        """Kill a guard that is late, once all is thawed. It would keep its cgroup, and might thaw the next freeze."""
+        cgroups.kill(cgroup := self._guards_cgroup())
+        end = time.monotonic() + _EXIT_SECONDS
+        while (guard.poll() is None or cgroups.is_populated(cgroup)) and time.monotonic() < end:
+            time.sleep(_LOOK_SECONDS)
 
     def tidy(self) -> None:
         """Undo what an earlier freezer of this name has left when its process was killed. Raises OSError."""

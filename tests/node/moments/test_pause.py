@@ -9,7 +9,7 @@ import pytest
 
 from tests.node.moments.conftest import until
 from tests.waiting import eventually
-from volstore.linux import cgroups, pause_notes
+from volstore.linux import cgroups, freezer, pause_notes
 from volstore.node.moments.writers import Writers
 
 AGENT = """
@@ -57,6 +57,19 @@ async def test_a_process_that_exits_at_the_thaw_leaves_no_cgroup_behind(service,
     async with pauses.of(Writers({service.cgroup}), 600):
         monkeypatch.setattr(cgroups, "remove_cgroup", lambda _: monkeypatch.setattr(cgroups, "remove_cgroup", remove))
     assert list(service.cgroup.rglob("volstore-pause-*")) == []
+
+
+async def test_a_guard_that_is_late_is_killed_and_leaves_no_cgroup_behind(service, pauses, node_id, monkeypatch):
+    monkeypatch.setattr(freezer, "_GUARD_SECONDS", 0)
+    monkeypatch.setattr(freezer, "_EXIT_SECONDS", 60)
+    process, guards = service.start("cat"), service.cgroup.parent / f"volstore-pause-{node_id[:8]}-guard"
+    async with pauses.of(Writers({service.cgroup}), 600):
+        cgroups.freeze(guards, frozen=True)
+        until(lambda: cgroups.stands_still(guards))
+    is_left = guards.exists()
+    cgroups.freeze(guards, frozen=False)  # A failure of this test must leave no frozen process.
+    assert not is_left
+    assert echoes(process)
 
 
 @pytest.mark.parametrize("is_earlier", [True, False])
