@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import signal
 import subprocess
 import sys
@@ -124,6 +125,7 @@ def test_a_check_that_has_passed_only_once_does_not_end_the_count_of_failures(pa
     check = f"--health-cmd=[ -e {tmp_path}/mended ] || rm {tmp_path}/fresh || sleep 60"
     times = ("--health-interval=0.1s", "--health-retries=2", "--health-timeout=2s")
     service.start(pair[0], check, *times, f"--on-start=touch {tmp_path}/fresh", prefix=prefix)
-    until(lambda: "has failed 3 times in a row" in health(service), service.errors, 180)
+    # The count is 3 for only about five seconds, and on a busy machine one reading of health may take longer.
+    until(lambda: re.search("has failed [3-9] times in a row", health(service)), service.errors, 180)
     (tmp_path / "mended").touch()
     until(lambda: "No problems" in health(service), lambda: health(service))
