@@ -4,6 +4,7 @@ import hashlib
 import json
 import os
 import tempfile
+import time
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -14,6 +15,8 @@ _LASTING = ("ID", "Name", "Namespace", "SourceVolumeID", "Folder", "Class", "Fil
 
 
 def set_up(site, folder, flags=""):
+    # The nightly backups must not begin among those that are recorded or restored.
+    flags += time.strftime(" --at %H:%M", time.localtime(time.time() + 12 * 3600))
     site.ask("PUT", "/v1/class/files", {"PluginID": "dir"})
     site.node.done(site.tree, f"volume backup setup {folder}/target --password-file {folder}/password {flags}")
 
