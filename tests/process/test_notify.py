@@ -33,14 +33,18 @@ async def test_trouble_reaches_the_owner(tmp_path):
                 shown.append((await client.do("GET", f"{servers[2].url}/v1/operator/health"))[1])
                 return words in shown[-1]
 
+            async def s1_leads():
+                """A leader gives a transfer up after one election time-out, which a busy server may miss."""
+                await client.do("PUT", f"{servers[0].url}/v1/operator/raft/transfer-leadership?id=s1")
+                return await leader(session, servers) is servers[0]
+
             await volstore("notify", "setup", receiver.url, "--alive-url", receiver.url)
             assert heard("This is a test", "") == 1
             assert "program from the server s3 was delivered" in await volstore("notify", "test")
             await until(lambda: receiver.signs_of_life > 2)
 
             # The leader dies. Only s3 has the program, and is the last to have its turn.
-            if await leader(session, servers) is not servers[0]:
-                await client.put(f"{servers[0].url}/v1/operator/raft/transfer-leadership?id=s1")
+            await until(s1_leads)
             servers[0].kill()
             await until(lambda: heard("New", "s1 does not answer"))
             await until(lambda: "s1 does not answer" in (tmp_path / "mail").read_text())
@@ -62,6 +66,7 @@ async def test_trouble_reaches_the_owner(tmp_path):
             await until(lambda: heard("Ended", "s3 finds no majority") and heard("Ended", "s1 does not answer"))
             assert heard("New", "- s1 does not answer") == 1
 
+            await formed(session, servers)  # The messages needed only s1 and s3, and the commands ask s2.
             await volstore("operator", "debug", str(tmp_path / "debug.tar.gz"))
             with tarfile.open(tmp_path / "debug.tar.gz") as archive:
                 shown += [archive.extractfile(file).read().decode() for file in archive if file.isfile()]
