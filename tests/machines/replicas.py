@@ -162,11 +162,11 @@ class Replicas:
 
     def on(self, host, script):
         with self.explaining():
-            return host.sh(script, timeout=PATIENCE)
+            return host.sh(script, timeout=PATIENCE * self.lab.clock.slowdown)
 
     def succeeds(self, host, script):
         with self.explaining():
-            return host.run(script, timeout=PATIENCE).returncode == 0
+            return host.run(script, timeout=PATIENCE * self.lab.clock.slowdown).returncode == 0
 
     def until(self, condition, what):
         with self.explaining():

@@ -106,7 +106,7 @@ class ThreeHosts:
         for word, ours in {**self._words, "50GiB": self.hosts[name].pool.option}.items():
             command = command.replace(word, ours)
         with self.tools.explaining():
-            return self.hosts[name].sh(command, timeout=400)
+            return self.hosts[name].sh(command, timeout=400 * self.lab.clock.slowdown)
 
     def boot(self):
         def boot_one(name):
