@@ -3,11 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
+from tests.core.attachments.helpers import report
 from tests.core.failover import backup, restore
 from tests.core.machine import Machine
 from tests.core.replicas.cluster import DISK, ask, held, hosts, pair, refusal, request, retired, shown
 from volstore.core.attachments.commands import FenceNode
-from volstore.core.backups.commands import NoteRecovery
+from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
+from volstore.core.failover.commands import PauseFailover
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.replicas.commands import OUTDATED, RecallPair, ReplaceCopy, UseCopy
 from volstore.core.replicas.demand import is_fenced, orders_for
@@ -153,3 +155,17 @@ def test_a_retired_copy_comes_only_with_its_disk_from_another_clusters_backup():
     lost.done(ReplaceCopy(*DISK, "a", "c"))
     assert retired(restored_into(hosts(), backup(lost))) == {"a": False}
     assert retired(restored_into(restored_into(hosts(), before), backup(lost))) == {}
+
+
+def test_after_a_recovery_a_standby_takes_over_only_once_failover_is_resumed():
+    machine = recovered(backup(held()))
+    stored = pair(machine)
+    for node in "ab":
+        machine.done(recall(machine, node, stored))
+    report(machine, "b")
+    machine.done(ConfirmNodes())
+    machine.done(SetNodeStatus("a", "down"))
+    assert "isn't due" in refusal(machine, request(machine, "b", TAKE_OVER))
+    machine.done(PauseFailover(False))
+    ask(machine, "b", TAKE_OVER, PARTED)
+    assert shown(machine) == "a:behind b:current*"

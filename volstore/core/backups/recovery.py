@@ -14,6 +14,7 @@ from volstore.core.attachments import fences
 from volstore.core.attachments.rows import Loss
 from volstore.core.backups import pause
 from volstore.core.backups.rows import Ancestor
+from volstore.core.failover.rows import FailoverPause
 from volstore.core.lifecycle import restoring
 from volstore.core.rules import Refusal
 from volstore.core.state import State
@@ -30,6 +31,8 @@ def note(state: State, *, leaps: bool) -> None:
     if state.has(levels.RESTORE_PAUSE) and state.attachments.used:
         note_ancestors(state, ancestors)
         pause.begin(state, pause.RECOVERED)
+        if state.has(levels.RECOVERY_PAUSES_REPLICAS):
+            state.failover.pauses.put(FailoverPause(paused=True, reason=pause.RECOVERED, index=state.index))
     restoring.stop_all(state, pause.RECOVERED)
     for host in list(state.attachments.hosts):
         if host.fenced:  # The fence may have been lifted in the lost part of the log.

@@ -171,6 +171,8 @@ SLEEPING_HOSTS = 12
 has time to wake the host."""
 WAITING_JOBS_BEGIN = 12
 """The waiting jobs are also assigned when a standby leaves its queue, and with each step of log time."""
+RECOVERY_PAUSES_REPLICAS = 12
+"""After a recovery, as after a restore, replicated volumes don't fail over until failover is resumed."""
 
 
 @dataclass(frozen=True, slots=True)
