@@ -1,7 +1,6 @@
 """The recipe "Add a job on a node" works as it is printed, with a real server, node agent and plugin."""
 
 import re
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -9,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.csi.world import needs_root
-from volstore.core.store.levels import LEVEL
+from tests.process.builds import OPEN_LEVEL, at_the_open_level
 
 pytestmark = [needs_root, pytest.mark.slow]
 ROOT = Path(__file__).parents[2]
@@ -61,18 +60,17 @@ def test_the_job_runs_is_cancelled_and_gives_way_to_an_unmount(tmp_path):
     recipe = (ROOT / "CONTRIBUTING.md").read_text().partition("## Add a job on a node")[2].partition("\n## ")[0]
     steps = _STEP.findall(recipe)
     assert len(steps) == recipe.count("```python") == 4
-    # Files of bytecode that another process is writing would vanish during the copy.
-    shutil.copytree(ROOT / "volstore", tmp_path / "volstore", ignore=shutil.ignore_patterns("*.pyc.*"))
+    tree = at_the_open_level()
     for name, place, code in steps:
-        with (tmp_path / place / name).open("a") as source:
-            source.write(f"\n{code.replace('OPEN_LEVEL', str(LEVEL))}")
+        with (tree / place / name).open("a") as source:
+            source.write(f"\n{code.replace('OPEN_LEVEL', str(OPEN_LEVEL))}")
     for file, anchor, lines in _LINES:
-        text = (tmp_path / file).read_text()
+        text = (tree / file).read_text()
         assert anchor in text
         assert f"`{lines.strip()}`" in recipe
-        (tmp_path / file).write_text(text.replace(anchor, lines + anchor, 1))
+        (tree / file).write_text(text.replace(anchor, lines + anchor, 1))
     environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "PYTHON": sys.executable, "HOME": str(tmp_path)}
-    environment["PYTHONPATH"] = f"{tmp_path}:{ROOT}"
+    environment["PYTHONPATH"] = str(tree)
     done = subprocess.run(
         [*_APART, "bash", "-c", _SESSION], cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=240
     )

@@ -1,4 +1,4 @@
-"""The manual's upgrade of an install by pip, from the last release, in the clone from which that was installed."""
+"""The manual's upgrade of an install by pip, from the previous release, in the clone from which that was installed."""
 
 import re
 import shutil
@@ -8,7 +8,7 @@ import sys
 from tests.hosts.helpers import typed
 from tests.hosts.host import CHECKOUT
 from tests.hosts.lab import until
-from tests.process.builds import LAST_RELEASE
+from tests.process.builds import OLDER_RELEASES
 from tests.releases.trees import check_out
 from volstore import shipped
 
@@ -40,7 +40,7 @@ def pull(clone):
 
 
 def test_an_install_by_pip_is_upgraded_while_a_volume_is_in_use(lab, tmp_path):
-    clone = check_out(LAST_RELEASE, tmp_path / "clone")
+    clone = check_out(OLDER_RELEASES[-1], tmp_path / "clone")
     host = lab.host("h1", binds={clone: "/root/clone"})
     without_volstore(host)
     host.sh(f"{_WITHOUT_INDEX}; /opt/volstore/bin/pip install .")

@@ -16,10 +16,24 @@ from volstore.core.store.levels import LEVEL
 
 HERE = Path(__file__).parents[2]
 
-FIRST_RELEASE, LAST_RELEASE = "a31797f", "9c88811d"
+RELEASED_LEVELS = {
+    "a31797f": 1,
+    "1db1853f": 8,
+    "cc3796d3": 9,
+    "91cd7c68": 10,
+    "9c88811d": 11,
+}
+"""The commit and the feature level of each release, oldest first."""
+FIRST_RELEASE, *_, LAST_RELEASE = RELEASED_LEVELS
+OLDER_RELEASES = [commit for commit, level in RELEASED_LEVELS.items() if level < LEVEL]
+"""The releases from which this tree is an upgrade. The last release is left out while this tree is that release."""
+OPEN_LEVEL = max(LEVEL, RELEASED_LEVELS[LAST_RELEASE] + 1)
+"""The level that a new command or fact gets. It is above LEVEL while this tree is the last release."""
 
 _OFTEN = {"cluster/member/applier.py": [("MARK_EVERY = 1024", "MARK_EVERY = 16")]}
 """Members compare their states every few entries: a difference between builds can't hide in a short test."""
+
+_OPEN = {"volstore/core/store/levels.py": [(f"LEVEL = {LEVEL}\n", f"LEVEL = {OPEN_LEVEL}\n")]}
 
 _DESCRIBE = f"""
 class DescribeNamespace(Command, frozen=True, tag="describe-namespace"):
@@ -75,10 +89,15 @@ def next_build() -> Path:
     return _copy(_OFTEN, _NEXT)
 
 
+def at_the_open_level() -> Path:
+    """A new copy of this tree, in which LEVEL is raised if the guide demands that before a change."""
+    return _copy(_OPEN)
+
+
 def with_a_new_fact() -> Path:
     """This tree after the guide's recipe for a fact was followed."""
-    new_fact = f'FACTS = (\n    Fact("note", level={LEVEL}),\n'
-    return _copy(_OFTEN, {"volstore/protocol/volume_facts.py": [("\nFACTS = (\n", "\n" + new_fact)]})
+    new_fact = f'FACTS = (\n    Fact("note", level={OPEN_LEVEL}),\n'
+    return _copy(_OFTEN, _OPEN, {"volstore/protocol/volume_facts.py": [("\nFACTS = (\n", "\n" + new_fact)]})
 
 
 def _folder() -> Path:

@@ -23,7 +23,7 @@ def set_up(site, folder, flags=""):
 
 def listed(site):
     rows = json.loads(site.node.done(site.tree, "volume backup list --json"))
-    return [{name: row[name] for name in _LASTING} for row in rows]
+    return [{name: row[name] for name in _LASTING} | {"Cluster": row.get("Cluster")} for row in rows]
 
 
 @contextmanager
@@ -62,6 +62,8 @@ def write(tree, folder):
     backups = {}
     with tempfile.TemporaryDirectory() as scratch, running(tree, Path(scratch)) as site:
         set_up(site, folder, "--new")
+        # Since 0.5.0, the target stores who owns each repository, and other clusters list its backups under that name.
+        owner = {"Cluster": site.ask("GET", "/v1/volumes/backups/target").get("Cluster")}
         for volume, days in (("db", ("monday", "tuesday")), ("größe,1", ("friday",))):
             site.node.done(tree, f"volume create {volume} --class files --size 64MiB")
             for day in days:
@@ -70,6 +72,6 @@ def write(tree, folder):
                     files = files_below(path)
                 site.node.done(tree, f"volume backup create {volume}")
                 (row,) = (row for row in listed(site) if row["ID"] not in backups)
-                backups[row["ID"]] = {"listed": row, "files": files}
+                backups[row["ID"]] = {"listed": row | owner, "files": files}
     (folder / "target/volstore/reserve").unlink()  # This large file only holds room for a prune.
     return list(backups.values())

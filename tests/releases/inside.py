@@ -349,7 +349,37 @@ def node_files(directory):
     journal = RecordStore(Path(directory, "volumes"))
     for record in written:
         journal.write(record)
-    json.dump({"id": identity.id, "secret": identity.secret, "records": msgspec.to_builtins(written)}, sys.stdout)
+    stored = {"id": identity.id, "secret": identity.secret, "records": written}
+    if feature_level() >= 12:
+        stored |= hold_and_batch(Path(directory))
+    json.dump(msgspec.to_builtins(stored), sys.stdout)
+
+
+def hold_and_batch(directory):
+    """Store the hold of a Compose project, and the mark of a backup that hasn't ended. Return both."""
+    from volstore.linux.compose import Project
+    from volstore.node.backups import batches
+    from volstore.node.holds.hold_store import Hold, HoldKey, HoldStore
+    from volstore.node.holds.hold_users import Process
+
+    hold = Hold(
+        key=HoldKey("run", "r", "prod", "v"),
+        boot_id="b",
+        allocation_id="a",
+        target="/base/v",
+        directory="/base/v/data",
+        origin=("8:1", "/data"),
+        path="/srv/ü",
+        owner=Process(70, 71),
+        cgroup="/system.slice/volstore-run-v.service",
+        addresses=("192.0.2.7/24",),
+        has_containers=True,
+        project=Project("shop", ("db",), ("v",), "/srv/docker/containers"),
+    )
+    store = HoldStore(directory / "holds")
+    store.load()  # This makes the folder.
+    store.write(hold)
+    return {"holds": [hold], "batch": batches.mark(directory / "restic", "/backups/v")}
 
 
 def replica_files(directory):
@@ -369,6 +399,10 @@ def replica_files(directory):
             store.store(VolumeKey("replicated", name), Pair(copies, epoch, "c1", "c2", "c1", "c2"))
         store.note_holes(VolumeKey("replicated", name), possible=False)
     link = Link("ipv4:192.0.2.1:7800", "ipv4:192.0.2.2:7800", "c2")
+    if feature_level() >= 12:
+        link = msgspec.structs.replace(link, checksums=True)
+        (folder / "c1.metadata").write_bytes(bytes(2**20))  # It stands for the logical volume with DRBD's metadata.
+        importlib.import_module("volstore.node.replicas.marks").write(str(folder / "c1.metadata"), "c1", 2**32 + 7)
     note = Note(minor=7800, copy_id="c1", content="ext4", state="serving", frozen=True, cut_off=True, link=link)
     importlib.import_module("volstore.node.replicas.notes").Notes(folder / "notes").write("new", note)
     settings = Settings(address="192.0.2.1", group="copies", pool="pool1", file="/var/lib/pool")
@@ -391,6 +425,8 @@ def read_replica_files(directory):
         "settings": settings.load(folder / "replicated.toml"),
         "logical volumes": names.names_of(names.volume_id_for("Größe-1"), "c1"),
     }
+    if (folder / "c1.metadata").exists():
+        found["mark"] = importlib.import_module("volstore.node.replicas.marks").read(str(folder / "c1.metadata"), "c1")
     sys.stdout.buffer.write(msgspec.json.encode(found))
 
 

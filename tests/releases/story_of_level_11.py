@@ -20,7 +20,6 @@ async def tell(do):
     await do("adopt-level", level=11)
     for chapter in (others, backups, replicas):
         await chapter(do)
-    await work(do)
 
 
 async def others(do):
@@ -158,6 +157,8 @@ async def replicas(do):
     await do("report-copies", node_id=first, copies=[copy_on(first) | {"disk": "Consistent"}])
     await do("use-copy", **disk, node_id=first, epoch=pair().epoch)
     await do.refused("recall-pair", **disk, node_id=first, since=1, pair=pair())
+    await work(do)
+    # From here on, the leader may begin to read the backup target. Level 12 answers that job, which `work` would fail.
     await do("note-recovery-v2")
     for node_id in (first, second):
         await do("recall-pair", **disk, node_id=node_id, since=do.state.unbroken_since, pair=pair())

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from tests.process.builds import OPEN_LEVEL
 from tests.releases import trees
 from volstore.core.store import levels
 from volstore.protocol.volume_facts import FACTS
@@ -27,6 +28,7 @@ def test_each_list_of_a_release_is_still_there_with_the_same_content(release, pr
 def test_each_fact_has_the_level_of_its_release_or_else_the_open_level():
     released = {name: content for lists in RECORDS.values() for name, content in lists if name.startswith("fact ")}
     closed = max(content[0] for content in released.values())
-    assert closed < levels.LEVEL
+    assert closed < OPEN_LEVEL
     for fact in FACTS:
-        assert list(fact[1:5]) == released.get(f"fact {fact.name}", [levels.LEVEL, *fact[2:5]]), fact.name
+        assert list(fact[1:5]) == released.get(f"fact {fact.name}", [OPEN_LEVEL, *fact[2:5]]), fact.name
+        assert fact.level <= levels.LEVEL, f"raise LEVEL for {fact.name}"

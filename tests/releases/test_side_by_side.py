@@ -11,7 +11,7 @@ import pytest
 from tests.csi.world import needs_root
 from tests.csi.world import until as wait_until
 from tests.process.agents import PLUGIN, digests_agree, get, until, volume
-from tests.process.builds import FIRST_RELEASE, LAST_RELEASE, release, this_build, with_a_new_fact
+from tests.process.builds import FIRST_RELEASE, LAST_RELEASE, OLDER_RELEASES, release, this_build, with_a_new_fact
 from tests.process.clusters import calm, loaded, more, quiet, registered
 from tests.process.upgrades import cluster, started, turned
 from tests.releases import trees
@@ -169,7 +169,7 @@ def a_live_mount(servers, commit):
 @needs_root
 @pytest.mark.slow
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("commit", [commit for commit in trees.RELEASES if commit != FIRST_RELEASE])
+@pytest.mark.parametrize("commit", [commit for commit in OLDER_RELEASES if commit != FIRST_RELEASE])
 async def test_a_rolling_upgrade_fails_no_write_keeps_mounts_and_changes_no_output(commit, tmp_path):
     old, new = release(commit), this_build()
     async with cluster(tmp_path, old, 3) as (servers, session):

@@ -14,6 +14,8 @@ from volstore.cli_common import contexts
 from volstore.core.codec import decode, encode
 from volstore.core.fsm import Fsm
 from volstore.linux.mountinfo import MountTable
+from volstore.node.backups import batches
+from volstore.node.holds.hold_store import HoldStore
 from volstore.node.host import state_dir as place
 from volstore.node.host.state_dir import load_identity
 from volstore.node.reconcile.record_store import RecordStore
@@ -25,6 +27,7 @@ ARCHIVES = sorted(
 )
 WITH_FILES = [one for one in trees.RELEASES if (trees.RECORDS / one / "files.tar.xz").exists()]
 WITH_COPIES_AND_BACKUPS = sorted(set(trees.RELEASES) - {"a31797f", "1db1853f", "cc3796d3", "91cd7c68"})
+WITH_HOLDS = [one for one in WITH_COPIES_AND_BACKUPS if one != "9c88811d"]
 ALWAYS_REFUSED = "begin-job"
 """No release has a kind of job that this command could begin, so only its refusal can be recorded."""
 FILLED_SINCE = ("Hash", "AccessMode", "AttachmentMode")
@@ -160,6 +163,11 @@ def test_a_node_agent_keeps_its_identity_and_its_records(release, tmp_path):
     journal.close()
     assert journal.damaged == []
     assert list(losses({one["external_id"]: one for one in expected["records"]}, records, ())) == []
+
+    if release in WITH_HOLDS:
+        holds = json.loads(msgspec.json.encode(HoldStore(directory / "holds").load()))
+        assert list(losses(expected["holds"], holds, (), "holds")) == []
+        assert batches.mark(directory / "restic", "/backups/v") == expected["batch"]
 
 
 @pytest.mark.parametrize("release", WITH_FILES)

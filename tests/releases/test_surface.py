@@ -5,7 +5,7 @@ from collections import defaultdict
 
 import pytest
 
-from tests.process.builds import LAST_RELEASE
+from tests.process.builds import LAST_RELEASE, OLDER_RELEASES
 from tests.releases import surface, trees
 
 RECORDED = {one: json.loads((trees.RECORDS / one / "surface.json").read_text()) for one in trees.RELEASES}
@@ -48,13 +48,14 @@ def test_all_that_a_release_offered_is_there(release, part, offered):
     assert not found, "\n".join(sorted(found))
 
 
-def test_the_schemas_of_the_openapi_document_keep_their_names(tmp_path):
+@pytest.mark.parametrize("release", sorted({OLDER_RELEASES[-1], LAST_RELEASE}))
+def test_the_schemas_of_the_openapi_document_keep_their_names(release, tmp_path):
     def fields(tree, name):
         with trees.server(tree, tmp_path / name) as server:
             schemas = server.ask("GET", "/v1/openapi.json")[1]["components"]["schemas"]
         return {f"{name}.{field}" for name, schema in schemas.items() for field in schema.get("properties", ())}
 
-    released = fields(trees.check_out(LAST_RELEASE, tmp_path / "tree", "volstore", "cluster"), "released")
+    released = fields(trees.check_out(release, tmp_path / "tree", "volstore", "cluster"), "released")
     assert "WorkView.Attachments" in released
     assert released - fields(trees.HERE, "present") == set()
 
