@@ -87,6 +87,8 @@ class Servers:
             machine.done(SetNodeStatus(NODES.replace(node, ""), "down"))
         if recovered:
             machine.done(NoteRecovery())
+            # Safety must not rest on the pause of failover, which an operator may end before the hosts have reported.
+            machine.state.failover.pauses.remove("")
         return machine.state
 
     def _orders(self, log, node, pressure):
