@@ -179,7 +179,8 @@ def recover(directory: Path, key_file: Path | None = None, address: str = "") ->
         "configuration has a cluster_id, put the new one there), check its state, then start new servers with empty "
         "data directories and --join.\n"
         "With node agents: mounted volumes stay, but nodes get no others until you run `volstore node hosts-checked`. "
-        "All fences have ended: fence again each host that is still off."
+        "All fences have ended: fence again each host that is still off. Automatic failover is paused until you run "
+        "`volstore operator failover resume`."
     )
 
 

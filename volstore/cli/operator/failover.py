@@ -26,7 +26,11 @@ def failover() -> None:
 @click.option("--reason", default="", help="A reason, which is recorded and shown.")
 @connected
 def pause(client: SyncClient, reason: str) -> None:
-    """Power no host off until `resume`. A fence program that already runs goes on."""
+    """Stop automatic failover until `resume`.
+
+    No host is powered off, and no standby takes a replicated volume from a host that is down. A fence program that
+    already runs goes on.
+    """
     with failing("pausing failover"):
         client.put(_PATH, {"Paused": True, "Reason": reason})
     echo("Failover is paused: no host is powered off")
@@ -36,7 +40,7 @@ def pause(client: SyncClient, reason: str) -> None:
 @click.option("-y", "--yes", is_flag=True, help="Don't ask on a terminal.")
 @connected
 def resume(client: SyncClient, yes: bool) -> None:
-    """Power hosts off again that are down while a standby waits.
+    """Allow automatic failover again, with fence devices and of replicated volumes.
 
     After a restore, this also lets schedules prune, the bin expire and clean-ups run. The command first lists what they
     will destroy, and asks if you have typed it by hand.
