@@ -149,6 +149,29 @@ def test_a_service_that_ends_while_no_server_answers_starts_again_in_place(pair,
     service.reaches("a:holding b:waiting", "a starts")
 
 
+def test_a_service_starts_again_whose_turn_ended_before_a_server_had_answered_a_new_node_agent(pair, service, tmp_path):
+    a, well = pair[0], tmp_path / "well"
+    well.touch()
+    service.start(a, *QUICK, f"--health-cmd=test -e {well} || ! echo no database")
+    service.reaches("a:holding", "a starts")
+    until(lambda: not service.fleet.ask("GET", "/v1/standbys", volume_id=service.volume)[0]["Unready"], service.errors)
+    service.fleet.servers[0].kill()
+    try:
+        a.kill_agent()
+        a.start_agent()
+        until(lambda: a.run("mounts")[0] == 0, a.text)
+        time.sleep(1)  # The run connects to the new node agent, and says nothing about that while it serves.
+        well.unlink()
+        until(lambda: "standby: no server has answered" in service.errors(), service.errors)
+        well.touch()
+    finally:
+        service.fleet.serve()
+    service.reaches("a:holding", "a starts", "a stops", "a starts")
+    assert "no database" in service.volstore("volume", "history", service.volume).stdout
+    for host in pair:
+        host.ready()
+
+
 def test_a_standby_whose_mount_fails_leaves_its_turn_to_the_next(pair, service):
     a, b = pair
     service.fleet.faults(Fault(call="NodeStageVolume", kind="fails", times=999))

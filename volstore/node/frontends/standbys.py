@@ -37,7 +37,7 @@ from volstore.node.work import RegistryUnavailable
 from volstore.protocol.phrases import NOT_ANSWERED
 from volstore.protocol.refusals import NO_VOLUME, NODE_UNREPORTED, UNKNOWN_FIELD
 from volstore.protocol.service_events import AILING, ENDED, FAILED, STUCK
-from volstore.protocol.work import Standby, Work
+from volstore.protocol.work import Service, Standby, Work
 
 LOOK_SECONDS = 1.0
 """How often to check that a row's process is still alive, while that process isn't connected to the node agent."""
@@ -67,6 +67,9 @@ class LocalStandbys:
         self._path = f"/v1/node/{segment(registry.identity.id)}/standby"
         self._connected: dict[tuple[str, str], Run] = {}
         """The runs that are connected, by namespace and volume. Each either waits for its turn or has it."""
+        self._early_ends: dict[tuple[str, str], tuple[Process, dict[str, Any]]] = {}
+        """The "turn-over" requests of runs that aren't in `_connected` yet, as when no server has answered a new node
+        agent. Such a request must not be dropped, because the run ignores every offer of the turn that it has ended."""
         self._ended: set[str] = set()
         """The IDs of runs that have hung up and still have a row. The row is removed without waiting for the process to
         exit."""
@@ -124,6 +127,9 @@ class LocalStandbys:
         reporting = self._tasks.start(keep_reporting(run, self._registry, lambda: self._listed().get(key)))
         listing = self._tasks.start(keep_reporting_inventory(run, self._reports, lambda: self._listed().get(key)))
         try:
+            sender, early_end = self._early_ends.pop(key, (None, {}))
+            if sender == owner:
+                await self._end_turn(run, early_end)
             said = None
             while True:
                 run.changed.clear()
@@ -231,30 +237,40 @@ class LocalStandbys:
             why = self._why_fenced(await self._reports.fresh_work(), disks)
             yield Update("revoked" if why else "step", why or "the registry has answered")
             return
-        event, text = str(asked.get("Event") or ""), str(asked.get("Text") or "")
         while self._reconciler.work is None and asked["Do"] == "report":
             await self._reconciler.news()
-        row, run = self._listed().get(key), self._connected.get(key)
-        # Servers that list no `service` are too old to take reports about services.
-        is_heard = row is not None and row.service is not None
-        if asked["Do"] == "turn-over" and run is not None and run.owner == owner:
-            if event == ENDED and await run_refusals.is_restarted_after_success(run):
-                event, text = FAILED, f"{text}, although its unit expects it to stay in the foreground"
-            if event == FAILED:
-                log.warning("service_failed", volume=wanted.volume, reason=text)
+        run = self._connected.get(key)
+        if asked["Do"] == "turn-over":
+            if run is not None and run.owner == owner:
+                await self._end_turn(run, asked)
             else:
-                log.info("service_stopped", volume=wanted.volume)
-            last, service = inventory_in(asked), row.service if row is not None else None
-            is_new = last and service and service.takes_inventory and last.used not in ({}, service.images)
-            await self._turns.end(run, asked, event if is_heard else "", text, last if is_new else None)
+                self._early_ends[key] = owner, asked
         elif "Standing" in asked:
             if run is not None and run.owner == owner:
                 take_standing(run, asked)
-        elif asked["Do"] == "report" and is_heard:
+        elif self._service_of(key) is not None:
+            event, text = _event_in(asked)
             if event in (AILING, STUCK):
                 self._recovery.watch(key, run.paths if run is not None else [wanted.volume])
             await self._reports.deliver(key, event, text, Ways=[str(way) for way in asked.get("Ways") or ()])
         yield Update("step", "noted")
+
+    def _service_of(self, key: tuple[str, str]) -> Service | None:
+        """Servers that list no service in a row are too old to take reports about services."""
+        row = self._listed().get(key)
+        return None if row is None else row.service
+
+    async def _end_turn(self, run: Run, asked: dict[str, Any]) -> None:
+        (event, text), service = _event_in(asked), self._service_of(run.key)
+        if event == ENDED and await run_refusals.is_restarted_after_success(run):
+            event, text = FAILED, f"{text}, although its unit expects it to stay in the foreground"
+        if event == FAILED:
+            log.warning("service_failed", volume=run.wanted.volume, reason=text)
+        else:
+            log.info("service_stopped", volume=run.wanted.volume)
+        last = inventory_in(asked)
+        is_new = last and service and service.takes_inventory and last.used not in ({}, service.images)
+        await self._turns.end(run, asked, event if service else "", text, last if is_new else None)
 
     async def _join(self, run: Run, *, may_create: bool) -> int:
         """Ask the servers to add the run to its queue, and return the log index of that change. Raises RequestFailed
@@ -323,3 +339,7 @@ class LocalStandbys:
             await self._registry.done("DELETE", self._path, parameters=parameters)
         except (Refused, RegistryUnavailable) as error:
             log.warning("standby_not_removed", volume=row.volume_id, reason=str(error))
+
+
+def _event_in(asked: dict[str, Any]) -> tuple[str, str]:
+    return str(asked.get("Event") or ""), str(asked.get("Text") or "")

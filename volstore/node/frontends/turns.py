@@ -137,7 +137,9 @@ class ServiceTurns:
         run.patience = KEPT_AFTER_MOVE_SECONDS if asked.get("Taken") else KEPT_SECONDS
         run.kept_since = run.due_since = math.inf
         run.changed.set()
-        if not asked.get("WasKilled"):
+        if asked.get("WasKilled"):
+            self._unfinished.add(run.key)  # The turn may have begun under an earlier node agent.
+        else:
             self._unfinished.discard(run.key)
         if (event or last) and run.key not in self._parked:
             kept = [hold.allocation_id for hold in self._holds_of(run)] if asked.get("MayStay") else []
