@@ -172,6 +172,42 @@ def test_a_service_starts_again_whose_turn_ended_before_a_server_had_answered_a_
         host.ready()
 
 
+def test_a_new_node_agent_starts_nothing_beside_the_container_of_a_command_that_was_killed(pair, service, tmp_path):
+    """The node agent never sees the turn while it lasts, so only the turn's end tells it of the kill."""
+    a, well, inside = pair[0], tmp_path / "well", tmp_path / "inside"
+    well.touch()
+    inside.mkdir()
+    path = a.mount(volume=service.volume)
+    ignored_stop = ("--stop-signal=WINCH", "--stop-timeout=1s")
+    run = service.start(a, *QUICK, *ignored_stop, f"--health-cmd=test -e {well}", path="-")
+    service.reaches("a:holding", "a starts")
+    until(lambda: not service.fleet.ask("GET", "/v1/standbys", volume_id=service.volume)[0]["Unready"], service.errors)
+    script = f"mount --bind {path} {inside}; echo; exec sleep 300"
+    with subprocess.Popen(["unshare", "-m", "sh", "-ec", script], stdout=subprocess.PIPE) as container:
+        try:
+            assert container.stdout.readline()
+            service.fleet.servers[0].kill()
+            try:
+                a.kill_agent()
+                a.start_agent()
+                until(lambda: a.run("mounts")[0] == 0, a.text)
+                well.unlink()
+                until(lambda: "standby: no server has answered" in service.errors(), service.errors)
+                well.touch()
+            finally:
+                service.fleet.serve()
+            until(lambda: "a container still has" in service.errors() or service.log()[1:], service.errors)
+            assert service.log() == ["a starts"]
+        finally:
+            container.kill()
+    service.reaches("a:holding", "a starts", "a starts")
+    run.terminate()
+    run.wait(60)
+    for host in pair:
+        host.ready()
+    a.unmount(volume=service.volume)
+
+
 def test_a_standby_whose_mount_fails_leaves_its_turn_to_the_next(pair, service):
     a, b = pair
     service.fleet.faults(Fault(call="NodeStageVolume", kind="fails", times=999))
