@@ -28,8 +28,8 @@ def failover() -> None:
 def pause(client: SyncClient, reason: str) -> None:
     """Stop automatic failover until `resume`.
 
-    No host is powered off, and no standby takes a replicated volume from a host that is down. A fence program that
-    already runs goes on.
+    No host is powered off, and no standby takes a replicated volume because its host or its disk has failed. A fence
+    by hand still frees a host's volumes, and a fence program that already runs goes on.
     """
     with failing("pausing failover"):
         client.put(_PATH, {"Paused": True, "Reason": reason})
