@@ -85,7 +85,8 @@ def test_a_shell_in_the_volume_lets_the_service_start_again_in_place(pair, servi
     service.reaches("b:holding a:waiting", "a starts", "a stops", "b starts")
 
 
-def test_a_killed_run_does_not_start_again_beside_the_container_that_it_has_left(pair, service, tmp_path):
+@pytest.mark.parametrize("new_agent", [False, True])
+def test_a_killed_run_does_not_start_again_beside_the_container_that_it_has_left(pair, service, tmp_path, new_agent):
     """Another use keeps the claim here, as the hold of that container would. So the volume never tries to leave."""
     a = pair[0]
     path = a.mount(volume=service.volume)
@@ -100,6 +101,10 @@ def test_a_killed_run_does_not_start_again_beside_the_container_that_it_has_left
             assert container.stdout.readline()
             first.kill()
             first.wait()
+            if new_agent:
+                a.kill_agent()
+                a.start_agent()
+                a.ready()
             service.start(a, path="-")
             until(lambda: "a container still has" in service.errors(), service.errors)
             assert service.log() == ["a starts"]
@@ -173,7 +178,7 @@ def test_a_service_starts_again_whose_turn_ended_before_a_server_had_answered_a_
 
 
 def test_a_new_node_agent_starts_nothing_beside_the_container_of_a_command_that_was_killed(pair, service, tmp_path):
-    """The node agent never sees the turn while it lasts, so only the turn's end tells it of the kill."""
+    """The turn ends before any server has answered the new node agent."""
     a, well, inside = pair[0], tmp_path / "well", tmp_path / "inside"
     well.touch()
     inside.mkdir()

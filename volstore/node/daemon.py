@@ -38,6 +38,7 @@ from volstore.node.frontends.engines.names import VolumeNames
 from volstore.node.frontends.engines.plugin import VolumePlugin
 from volstore.node.frontends.mounting import Mounting, Unmounts
 from volstore.node.frontends.standbys import LocalStandbys
+from volstore.node.frontends.unfinished import UnfinishedServices
 from volstore.node.frontends.used_names import UsedNames
 from volstore.node.goodbye import Goodbye
 from volstore.node.group_locks import GroupLocks
@@ -188,7 +189,8 @@ async def _parts(node: _Node) -> list[Part]:
     hold_store = HoldStore(settings.state_dir / "holds")
     holds = Holds(reconciler, mounting, claiming, hold_table, hold_store, HoldPaths(host), boot_id)
     refused = RefusalKeeper(reconciler, registry, claiming, mounting, settings.state_dir, boot_id)
-    standbys = LocalStandbys(reconciler, registry, holds, mounting, refused, boot_id)
+    unfinished = UnfinishedServices(settings.socket.parent / "unfinished")
+    standbys = LocalStandbys(reconciler, registry, holds, mounting, refused, unfinished, boot_id)
     pauses = Pauses(node_id, pause_notes.directory_of(settings.socket))
     access = VolumeAccess(reconciler, holds, pauses, standbys.expects_pauses)
     backups = BackupJobs(access, settings.state_dir / "restic", settings.name)

@@ -14,7 +14,7 @@ async def test_a_slow_mount_does_not_use_up_the_time_of_the_next_volume():
     claims, holds = {"db": [claim], "wal": []}, {"db": [], "wal": []}
     mounting = Fake(claims=Fake(of_volume=lambda _, volume: claims[volume]))
     turns = ServiceTurns(
-        Fake(waits=lambda _: {}), Fake(of=lambda _, volume: holds[volume]), mounting, AsyncMock(), None
+        Fake(waits=lambda _: {}), Fake(of=lambda _, volume: holds[volume]), mounting, AsyncMock(), None, None
     )
     run = run_of("run", Fake(namespace="default", volume="db", path="/db"), "owner", {"Others": {"wal": "/wal"}})
     row = Fake(state="holding", service=Service(relief="b"))

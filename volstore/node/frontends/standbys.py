@@ -1,7 +1,7 @@
 """Keeps each `volstore run` of this host in its volume's queue, and tells the process when its turn has come.
 
 The queue is stored on the servers, with one row for each waiting host. If the row of a dead process stayed there, the
-queue would offer the volume to a host on which nobody takes it. So this file also removes such rows. It stores nothing
+queue would offer the volume to a host on which nobody takes it. So this file also removes such rows. It stores no rows
 itself: a run's ID names the boot and the process, so a restarted node agent can tell which rows are still alive.
 """
 
@@ -25,6 +25,7 @@ from volstore.node.frontends.recovery import SicknessRecovery
 from volstore.node.frontends.service_reports import ServiceReports, Witness
 from volstore.node.frontends.standings import inventory_in, keep_reporting, keep_reporting_inventory, take_standing
 from volstore.node.frontends.turns import Run, ServiceTurns, run_of
+from volstore.node.frontends.unfinished import UnfinishedServices
 from volstore.node.holds import hold_users
 from volstore.node.holds.hold_users import Process
 from volstore.node.holds.holds import Holds
@@ -57,12 +58,14 @@ class LocalStandbys:
         holds: Holds,
         mounting: Mounting,
         refused: RefusalKeeper,
+        unfinished: UnfinishedServices,
         boot_id: str,
     ) -> None:
         self._reconciler = reconciler
         self._registry = registry
         self._holds = holds
         self._refused = refused
+        self._unfinished = unfinished
         self._boot_id = boot_id
         self._path = f"/v1/node/{segment(registry.identity.id)}/standby"
         self._connected: dict[tuple[str, str], Run] = {}
@@ -78,7 +81,7 @@ class LocalStandbys:
         self._changed = asyncio.Event()
         self._tasks = Supervisor()
         self._reports = ServiceReports(registry)
-        self._turns = ServiceTurns(reconciler, holds, mounting, self._reports, self._tasks)
+        self._turns = ServiceTurns(reconciler, holds, mounting, self._reports, self._tasks, unfinished)
         self._recovery = SicknessRecovery(reconciler, holds, mounting, self._reports, self._tasks)
         self._witness = Witness(reconciler.plugins, self._reports, self._listed, self._tasks)
         self._rows: tuple[Work | None, dict[tuple[str, str], Standby]] = (None, {})
@@ -245,6 +248,8 @@ class LocalStandbys:
                 await self._end_turn(run, asked)
             else:
                 self._early_ends[key] = owner, asked
+                # The mark can't wait, because the run may exit before a server answers.
+                self._unfinished.note(key, is_unfinished=bool(asked.get("WasKilled")))
         elif "Standing" in asked:
             if run is not None and run.owner == owner:
                 take_standing(run, asked)

@@ -27,6 +27,7 @@ from volstore.node.frontends.claimed import Claimed
 from volstore.node.frontends.claiming import Update, WantedMount
 from volstore.node.frontends.mounting import Mounting
 from volstore.node.frontends.service_reports import Key, ServiceReports
+from volstore.node.frontends.unfinished import UnfinishedServices
 from volstore.node.holds.hold_store import RUN, Hold
 from volstore.node.holds.hold_users import Process
 from volstore.node.holds.holds import Holds
@@ -113,7 +114,13 @@ class ServiceTurns:
     """Applies the rules above to each connected run."""
 
     def __init__(
-        self, reconciler: Reconciler, holds: Holds, mounting: Mounting, reports: ServiceReports, tasks: Supervisor
+        self,
+        reconciler: Reconciler,
+        holds: Holds,
+        mounting: Mounting,
+        reports: ServiceReports,
+        tasks: Supervisor,
+        unfinished: UnfinishedServices,
     ) -> None:
         self._reconciler = reconciler
         self._holds = holds
@@ -122,8 +129,7 @@ class ServiceTurns:
         self._tasks = tasks
         self._parked: set[Key] = set()
         """The services that have ended here and whose claims are kept until a server has heard of the end."""
-        self._unfinished: set[Key] = set()
-        """The services whose command is running or was killed. A killed `docker run` leaves its container running."""
+        self._unfinished = unfinished
         self._work: tuple[Work | None, float] = (None, 0)
         """The latest work, and when this class first saw it. The pause of a failing service counts from that moment."""
 
@@ -137,10 +143,7 @@ class ServiceTurns:
         run.patience = KEPT_AFTER_MOVE_SECONDS if asked.get("Taken") else KEPT_SECONDS
         run.kept_since = run.due_since = math.inf
         run.changed.set()
-        if asked.get("WasKilled"):
-            self._unfinished.add(run.key)  # The turn may have begun under an earlier node agent.
-        else:
-            self._unfinished.discard(run.key)
+        self._unfinished.note(run.key, is_unfinished=bool(asked.get("WasKilled")))
         if (event or last) and run.key not in self._parked:
             kept = [hold.allocation_id for hold in self._holds_of(run)] if asked.get("MayStay") else []
             await asyncio.wait((self._tasks.start(self._park(run, kept, event, text, last)),), timeout=REPORT_SECONDS)
@@ -190,7 +193,7 @@ class ServiceTurns:
         # A run of version 0.2.0 reports no cgroup. It never says how its turn ended, so the mark would never be
         # cleared.
         if run.has_turn and run.has_cgroup:
-            self._unfinished.add(run.key)
+            self._unfinished.note(run.key, is_unfinished=True)
         run.due_since = min(run.due_since, now) if is_due and not is_serving else math.inf
         if service is not None:
             await self._say_blocked(run, service, why, now)
@@ -266,7 +269,7 @@ class ServiceTurns:
                 return f"{self._what_keeps(run, holds, claims)}; the service can't start here, as {row.obstacle}"
             return _place(row)
         if not claims:
-            self._unfinished.discard(run.key)
+            self._unfinished.note(run.key, is_unfinished=False)
         leaving = [found for found in claims if not self._stays(found)]
         if holds or (leaving and not is_parked) or (claims and service.is_sick):
             why = self._what_keeps(run, holds, leaving)
