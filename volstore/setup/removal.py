@@ -198,7 +198,7 @@ class Removal:
 
     def _sockets(self) -> list[Path]:
         of_plugins = (path for plugin in plugin_setups().values() for path in plugin.left_behind(self._machine))
-        of_agent = (path for files in ("node.sock*", "pauses") for path in self._machine.run.glob(files))
+        of_agent = (path for files in ("node.sock*", "pauses", "unfinished") for path in self._machine.run.glob(files))
         return [*of_agent, *self._services.sockets(), *of_plugins]
 
     def _delete(self, path: Path) -> None:
