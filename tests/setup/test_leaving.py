@@ -188,6 +188,7 @@ def test_a_node_reports_again_after_a_restore_and_leaves_only_without_mounts():
             assert (code, "volumes are mounted" in said) == (1, True)
         finally:
             site.done("unmount", socket, "db")
+        site.done("run", socket, "db", path, "--", "true")  # For a service, the node agent makes further files.
         code, said = remove(site, "h1", "--yes")
         assert code == 0, said
         assert [name for name in left_on(site, "h1") if not name.startswith("volumes")] == []
