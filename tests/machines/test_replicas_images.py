@@ -11,7 +11,7 @@ from tests.machines.cluster import until
 from tests.machines.machine import Machine
 from tests.machines.pools import FILE
 from tests.machines.replicas import PATH, VOLUME
-from tests.machines.test_replicas_storage import cures, has_gone_back, take_image, with_holder, write_marked_file
+from tests.machines.test_replicas_storage import cures, take_image, times_gone_back, with_holder, write_marked_file
 from volstore.node.replicas.comparing import BLOCK, PIECE
 
 # This prints where a file has a text: as a block of that file, and as a block of its disk. The ioctl is FIBMAP.
@@ -49,7 +49,7 @@ def test_a_standby_that_restarts_gets_only_what_it_has_missed(replicas, restart)
     replicas.compare_copies()
     kibibytes = re.findall(r"Began resync as SyncSource \(will sync (\d+) KB", replicas.on(holder, "dmesg"))
     assert 0 < sum(map(int, kibibytes)) < 32 * 1024, f"of 64 MiB, the resyncs had these KiB: {kibibytes}"
-    assert (has_gone_back(replicas, standby), replicas.writes(holder)) == (False, run)
+    assert (times_gone_back(replicas, standby), replicas.writes(holder)) == (0, run)
 
 
 def test_a_standby_from_a_disk_image_gets_the_file_that_its_image_lacks(replicas):
@@ -62,7 +62,7 @@ def test_a_standby_from_a_disk_image_gets_the_file_that_its_image_lacks(replicas
     shutil.rmtree(image)
     standby.boot()
     replicas.compare_copies()
-    assert has_gone_back(replicas, standby)
+    assert times_gone_back(replicas, standby) > 0
     replicas.hub(f"volstore volume move {VOLUME} {standby.name}")
     replicas.serves(standby)
     assert replicas.on(standby, f"md5sum <{PATH}/newer") == written

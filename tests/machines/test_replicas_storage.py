@@ -34,8 +34,17 @@ def take_image(replicas, host, folder):
     replicas.until(lambda: marks.add(replicas.on(host, reading)) or len(marks) > 3, "the mark has risen three times")
 
 
-def has_gone_back(replicas, host):
-    return replicas.succeeds(host, "journalctl -b -o cat -u volstore-node | grep copy_went_back")
+def times_gone_back(replicas, host):
+    """Counts since the host's boot, which may include earlier scenarios."""
+    return replicas.on(host, "journalctl -b -o cat -u volstore-node").count("copy_went_back")
+
+
+def go_back(replicas, host, image):
+    """Returns when the host has noticed. For the first seconds, both kernels may still call the copies connected."""
+    before = times_gone_back(replicas, host)
+    host.load(image)
+    host.wake()
+    replicas.until(lambda: times_gone_back(replicas, host) > before, f"{host.name} has noticed")
 
 
 def cures(replicas, words):
@@ -80,9 +89,7 @@ def test_a_holder_that_goes_back_with_its_memory_writes_nothing_to_the_other_cop
     holder, standby = replicas.settle()
     take_image(replicas, holder, image)
     replicas.stop_writer(standby)
-    holder.load(image)
-    holder.wake()
-    replicas.until(lambda: has_gone_back(replicas, holder), "the holder has noticed")
+    go_back(replicas, holder, image)
     replicas.start_writer(standby)
     replicas.compare_copies()
 
@@ -90,9 +97,7 @@ def test_a_holder_that_goes_back_with_its_memory_writes_nothing_to_the_other_cop
 def test_a_standby_that_goes_back_with_its_memory_is_copied_whole(replicas, image):
     _, standby = replicas.settle()
     take_image(replicas, standby, image)
-    standby.load(image)
-    standby.wake()
-    replicas.until(lambda: has_gone_back(replicas, standby), "the standby has noticed")
+    go_back(replicas, standby, image)
     replicas.compare_copies()
 
 
@@ -105,7 +110,7 @@ def test_after_a_power_cut_a_holder_from_an_image_does_not_overwrite_the_standby
     holder.load_disks(image)
     replicas.heal()
     replicas.compare_copies()
-    assert (has_gone_back(replicas, holder), has_gone_back(replicas, standby)) == (True, False)
+    assert (times_gone_back(replicas, holder) > 0, times_gone_back(replicas, standby)) == (True, 0)
 
 
 def test_the_only_current_copy_goes_back_with_its_pool_and_a_person_chooses(replicas, image):
