@@ -209,6 +209,7 @@ class Control:
         addresses = tuple(str(parse_address(str(text))) for text in asked.get("Addresses") or ())
         has_containers = key.kind == RUN and bool(asked.get("HasContainers"))
         wanted = dataclasses.replace(wanted, user=user_of_process(key.kind, owner.pid, wanted.path))
+        self._standbys.note_hold(wanted, owner)
         updates = self._holds.take(
             key, wanted, owner=owner, cgroup=cgroup, addresses=addresses, has_containers=has_containers
         )

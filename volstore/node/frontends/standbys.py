@@ -105,6 +105,12 @@ class LocalStandbys:
         """Return whether this `volstore run` excuses its health check while its service is paused for a backup."""
         return any(run.owner == owner and run.expects_pauses for run in self._connected.values())
 
+    def note_hold(self, wanted: WantedMount, owner: Process) -> None:
+        """Note that a process asks for a hold. A run takes its turn up in this way, before it starts anything."""
+        if (run := self._connected.get((wanted.namespace, wanted.volume))) is not None and run.owner == owner:
+            run.uses_turn = True
+            run.changed.set()
+
     async def stand_by(self, wanted: WantedMount, owner: Process, asked: dict[str, Any]) -> AsyncGenerator[Update]:
         """Keep a run in its queue until the generator is closed, and yield each change of the run's state.
 

@@ -58,6 +58,7 @@ class Run:
 
     - `paths` maps the run's volumes to their mount points. The first volume is the one that has the queue.
     - `turn` counts the turns that the run has ended, so that it can ignore a message about an earlier turn.
+    - `uses_turn` says that the run has taken its turn up. A run that is about to exit is offered a turn too.
     - `has_cgroup` says that the command runs in a cgroup, so that none of its processes can outlast the run.
     - `expects_pauses` says that the run excuses its health check during a backup's pause, which 0.3.0 doesn't.
     - `problem` says why the run isn't in the queue yet, and `refusal` says why it never will be.
@@ -95,6 +96,7 @@ class Run:
     kept_since: float = math.inf
     quiet_until: float = 0
     """Before this time, no further report or search for containers is made for this run."""
+    uses_turn: bool = False
 
     @property
     def key(self) -> Key:
@@ -105,9 +107,8 @@ def run_of(run_id: str, wanted: WantedMount, owner: Process, asked: dict[str, An
     """Make a Run from a "standby" request. All fields that are read here are optional, as version 0.2.0 sends none."""
     others = {str(volume): str(path) for volume, path in dict(asked.get("Others") or {}).items()}
     turn, has_cgroup = int(asked.get("Turn") or 0), bool(asked.get("HasCgroup"))
-    return Run(
-        run_id, wanted, owner, {wanted.volume: wanted.path, **others}, turn, bool(asked.get("InTurn")), has_cgroup
-    )
+    paths, in_turn = {wanted.volume: wanted.path, **others}, bool(asked.get("InTurn"))
+    return Run(run_id, wanted, owner, paths, turn, in_turn, has_cgroup, uses_turn=in_turn)
 
 
 class ServiceTurns:
@@ -139,7 +140,7 @@ class ServiceTurns:
         `last` is the turn's last inventory, if the servers lack it. They must know of a replaced image before they
         choose the next host.
         """
-        run.turn, run.has_turn, run.adopted = int(asked["Turn"]), False, {}
+        run.turn, run.has_turn, run.uses_turn, run.adopted = int(asked["Turn"]), False, False, {}
         run.patience = KEPT_AFTER_MOVE_SECONDS if asked.get("Taken") else KEPT_SECONDS
         run.kept_since = run.due_since = math.inf
         run.changed.set()
@@ -192,7 +193,7 @@ class ServiceTurns:
         run.has_turn = not why
         # A run of version 0.2.0 reports no cgroup. It never says how its turn ended, so the mark would never be
         # cleared.
-        if run.has_turn and run.has_cgroup:
+        if run.has_turn and run.uses_turn and run.has_cgroup:
             self._unfinished.note(run.key, is_unfinished=True)
         run.due_since = min(run.due_since, now) if is_due and not is_serving else math.inf
         if service is not None:
