@@ -9,6 +9,7 @@ import pytest
 
 from tests.hosts.lab import until
 from tests.hosts.project import install_compose
+from volstore.run.survey import LOOK_SECONDS
 
 UNIT = """\
 [Service]
@@ -107,6 +108,8 @@ def service(host):
     made = Service(host)
     yield made
     host.sh(f"systemctl stop {made.name}; systemctl start docker")
+    for engine, options in (("docker", ""), ("podman", "-t 0")):
+        host.sh(f"{engine} ps -aq -f label=of={made.name} | xargs -r {engine} rm -f {options}")
 
 
 @pytest.mark.parametrize("engine", ["docker", "podman"])
@@ -218,6 +221,57 @@ def test_other_users_of_the_volume_and_of_the_host_are_left_alone(host, service)
     finally:
         host.sh(f"docker rm -f {' '.join(others)}")
     service.has_left()
+
+
+def by_name(host, service, options="", *, engine="docker", in_script=False):
+    """Start a service whose container names its volume, between two unrelated containers of the same image that do so
+    too. Returns a function that lists the service's running containers, and checks that the other two still run."""
+    host.sh(f"{engine} volume create --driver volstore {service.name}")
+    run = f"{engine} run --network none -v {service.name}:/data -l of={service.name}"
+    command = f'{run} -l role=service {options} bb sh -c "{WRITER}"'
+    host.write("/root/start", f"#!/bin/sh\n{command}\n", "755")
+    service.files = service.files.parent
+    host.sh(f"{run} -d -l role=other bb sleep 600")
+    service.start("/root/start" if in_script else command)
+    host.sh(f"{run} -d -l role=other bb sleep 600")
+    holds = f"grep -rh '\"{service.name}\"' /var/lib/volstore/node/holds"
+    until(lambda: '"has_containers":true' in host.sh(holds), "the run knows that it has a container")
+
+    def running():
+        listed = f"{engine} ps -q -f label=of={service.name} -f label=role="
+        assert len(host.sh(f"{listed}other").split()) == 2
+        return host.sh(f"{listed}service").split()
+
+    return running
+
+
+@pytest.mark.parametrize("engine", ["docker", "podman"])
+def test_a_container_that_a_script_runs_on_the_volumes_name_stops_with_the_service(host, service, engine):
+    running = by_name(host, service, engine=engine, in_script=True)
+    host.sh(f"systemctl restart {service.name}")
+    until(lambda: service.log().count("starts") == 2, "the service has started again")
+    assert service.log() == ["starts", "stops", "starts"]
+    assert len(running()) == 1
+
+
+def test_a_container_that_names_the_volume_ends_with_its_killed_client(host, service):
+    running = by_name(host, service, in_script=True)
+    processes = f"$(find /sys/fs/cgroup/system.slice/{service.name}.service -path '*/command/cgroup.procs')"
+    host.sh(f"for pid in $(cat {processes}); do if grep -qx docker /proc/$pid/comm; then kill -9 $pid; fi; done")
+    until(lambda: not running(), "the container has ended")
+    assert service.log() == ["starts", "stops"]
+
+
+@pytest.mark.parametrize("options", ["", "-d --restart always"])
+def test_a_container_that_names_the_volume_stays_the_service_when_docker_restarts(host, service, options):
+    running = by_name(host, service, options)
+    time.sleep(LOOK_SECONDS)
+    host.sh("systemctl restart docker")
+    service.is_detached()
+    assert len(running()) == 1
+    host.sh(f"systemctl stop {service.name}; systemctl restart docker")
+    assert not running()
+    assert service.log() == ["starts", "stops"]
 
 
 def test_monitors_do_not_keep_a_service_from_starting_again_where_its_volume_is_kept(host, service):

@@ -55,9 +55,9 @@ def _record_of_member(project: Project, container_id: str) -> dict[str, Any] | N
 
 def running(project: Project | None, *places: Place, known: Collection[Container] = ()) -> list[Running]:
     """Return the running containers that belong to the project, or use any of the places. The containers in `known`
-    are known to belong to the project."""
+    count in any case."""
     if project is None:
-        return containers.using(*places)
+        return containers.using(*places, also=(lambda each: each in known) if known else None)
     return containers.using(*places, also=lambda each: each in known or _record_of_member(project, each.id) is not None)
 
 

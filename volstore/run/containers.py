@@ -93,10 +93,12 @@ class ServiceContainers:
         self.were_seen = False
         self.labelled: set[Container] = set()
         """The containers that the engine has named as the project's. Only for root and Docker is that not needed."""
+        self.of_clients: set[Container] = set()
+        """The containers that the command has started on a volume's name (clients.py)."""
 
     def all(self) -> list[Running]:
         """Return the running containers, with those in the turn's cgroup."""
-        return compose.running(self._project(), *self.places, known=self.labelled)
+        return compose.running(self._project(), *self.places, known=self.labelled | self.of_clients)
 
     def find(self) -> list[Running]:
         found = [each for each in self.all() if not each.is_in(self._cgroup)]

@@ -114,12 +114,16 @@ class Engines:
                 raise OSError(f"the output of {engine} inspect can't be read: {error!r}") from None
         return sorted(found, key=lambda each: each.created)
 
+    async def listed(self, engine: str, *options: str) -> list[Container]:
+        """Return the containers that `ps` lists with these options."""
+        text = await self.ask(engine, "ps", "--quiet", "--no-trunc", *options)
+        return [Container(engine, id) for id in re.findall(r"^[0-9a-f]{64}$", text, re.MULTILINE)]
+
     async def members(self, project: Project, *options: str) -> list[Facts]:
         """Return the project's containers that `ps` lists with these options, oldest first, without the one-offs."""
         listed, label = [], f"--filter=label={PROJECT_LABEL}={project.name}"
         for engine in self.present() or [self.own or DOCKER]:
-            text = await self.ask(engine, "ps", "--quiet", "--no-trunc", label, *options)
-            listed += [Container(engine, id) for id in re.findall(r"^[0-9a-f]{64}$", text, re.MULTILINE)]
+            listed += await self.listed(engine, label, *options)
         return [each for each in await self.inspect(listed) if project.has(each.labels) and not each.is_one_off]
 
     async def image_ids(self, engine: str, names: Sequence[str]) -> dict[str, str]:

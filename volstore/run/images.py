@@ -29,7 +29,7 @@ def named_in(command: Sequence[str]) -> list[str]:
     return []
 
 
-def _repository(name: str) -> str:
+def repository(name: str) -> str:
     """Leave out the version, and what podman puts before a short name."""
     return re.sub(r"^(localhost|docker\.io(/library)?)/|(:[^/@]*)?(@.*)?$", "", name)
 
@@ -40,10 +40,10 @@ def versions(of_holder: Collection[str], own: Collection[str], ids: Mapping[str,
 
     A host that names another tag starts that tag, even if it has the holder's image too.
     """
-    others = {_repository(name): name for name in own if name not in of_holder}
+    others = {repository(name): name for name in own if name not in of_holder}
     found = {name: ids.get(name, "") for name in (*of_holder, *own)}
     for name in of_holder:
-        if name not in own and (instead := others.get(_repository(name))):
+        if name not in own and (instead := others.get(repository(name))):
             found[name] = ids.get(instead, instead)
     return found
 

@@ -234,7 +234,7 @@ class Runner:
                 news.turn, news.has_turn = news.turn + 1, False
                 asked = {"Turn": news.turn, "Event": end.event, "Text": end.text, "Taken": end.is_taken}
                 asked["MayStay"] = turn is not None and not (turn.is_sick or turn.may_be_fenced)
-                asked["WasKilled"] = turn is not None and turn.was_killed
+                asked["WasKilled"] = turn is not None and turn.may_have_left_container
                 asked["Inventory"] = inventory
                 telling = await stack.enter_async_context(news.beside(self._agent.done("turn-over", asked)))
                 await news.until(telling.done, _TURN_OVER_SECONDS)

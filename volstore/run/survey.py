@@ -19,6 +19,7 @@ from volstore.linux import containers
 from volstore.linux.compose import PROJECT_LABEL, SERVICE_LABEL, Project
 from volstore.linux.containers import DOCKER, Container
 from volstore.run import compose
+from volstore.run.clients import Clients
 from volstore.run.containers import FRESH_SECONDS, ServiceContainers, ticks
 from volstore.run.engines import ASK_SECONDS, Engines, Facts
 from volstore.run.plans import mounts_of
@@ -44,10 +45,11 @@ class Survey:
         news: News,
         engines: Engines,
         running: ServiceContainers,
+        clients: Clients,
         changed: Callable[[], Awaitable[None]],
     ) -> None:
         self._service, self._news, self._engines, self._running = service, news, engines, running
-        self._changed = changed
+        self._clients, self._changed = clients, changed
         self._clock = asyncio.get_running_loop().time
         self._began, self._began_at, self._first_tick = time.time(), self._clock(), ticks()
         self._lock = asyncio.Lock()
@@ -109,12 +111,15 @@ class Survey:
 
     async def look(self, seconds: float = ASK_SECONDS) -> None:
         """Ask the engine now. If it doesn't answer in time, its last answer stays."""
-        if not (self._news.project or self._running.were_seen or self._engines.own):
+        self._clients.search()
+        has_clients = self._clients.has_unmatched or self._running.of_clients
+        if not (has_clients or self._news.project or self._running.were_seen or self._engines.own):
             return
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds), self._lock:
                 for _ in range(_ROUNDS):  # The question fails if a container is removed at that moment.
                     with contextlib.suppress(OSError):
+                        await self._clients.match()
                         self._note(await self._find())
                         await self._tame_policies()
                         return

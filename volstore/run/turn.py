@@ -33,6 +33,7 @@ from volstore.protocol.service_events import AILING, ENDED, FAILED, MOST_WAYS, R
 from volstore.protocol.service_states import STOPPED
 from volstore.run.agent import Agent
 from volstore.run.checks import AFTER_PAUSE_SECONDS, NOT_PASSED, STALL_SECONDS, HealthCheck, StorageCheck
+from volstore.run.clients import Clients
 from volstore.run.compose import time_option
 from volstore.run.containers import ServiceContainers, places_of, send
 from volstore.run.engines import GRACE_SECONDS, Engines
@@ -117,7 +118,8 @@ class Turn:
             places_of(service, directories), cgroup, children.output_of, lambda: news.project
         )
         self._engines = engines
-        self._survey = Survey(service, news, engines, self._containers, self.tell_of_containers)
+        self._clients = Clients(service.paths, engines, self._leaf("command"), self._containers.of_clients)
+        self._survey = Survey(service, news, engines, self._containers, self._clients, self.tell_of_containers)
         self._clock = asyncio.get_running_loop().time
         self._variables = service.variables(directories)
         self._storage = [
@@ -153,9 +155,14 @@ class Turn:
 
     @property
     def was_killed(self) -> bool:
-        """Whether the command was killed instead of ending in order. It then had no chance to stop what a daemon runs
-        on its behalf, such as a Docker container."""
+        """Whether the command was killed instead of ending in order."""
         return self.command is not None and self.command.status in (None, -signal.SIGKILL)
+
+    @property
+    def may_have_left_container(self) -> bool:
+        """Whether a container of the service may still run unnoticed. A killed command had no chance to stop its
+        container, and an engine that doesn't answer can't say which container a client has started."""
+        return self.was_killed or self._clients.has_unmatched
 
     @property
     def has_told_stuck(self) -> bool:
@@ -311,6 +318,7 @@ class Turn:
                     complain(f"Error: {service.command[0]} can't be run: {error.strerror}")
                     status = NOT_FOUND if isinstance(error, FileNotFoundError) else CAN_NOT_RUN
                     return End(status, FAILED, f"its command can't be run: {error.strerror}")
+                self._clients.note(command.pid, service.command)
                 self._is_gone = self._is_detached = False
                 outcome = await self._follow(command)
             if self.command is not None:
@@ -399,6 +407,8 @@ class Turn:
         """Wait until the service has ended by itself. An attached `docker compose up` also ends when the owner restarts
         or replaces the containers, and the service then goes on without it."""
         await command.ended.wait()
+        if self._clients.has_unmatched:
+            await self._survey.look(_LAST_LOOK_SECONDS)
         status, are_expected = command.status or 0, self._service.has_containers
         if self._news.ending is None and (
             self._survey.is_being_changed()
@@ -471,6 +481,8 @@ class Turn:
                 command.send(signal.SIGCONT)
             self._news.say(f"stopping the command{why}")
             await wait_for(command.ended, max(0, deadline - self._clock()))
+        if self._clients.has_unmatched:  # The client may have made its container just before it ended.
+            await self._survey.look(_LAST_LOOK_SECONDS)
         if found := self._containers.find():
             self._news.say(f"stopping its containers{why}")
             await self._containers.stop(found, seconds)

@@ -1,0 +1,98 @@
+"""Finds the containers that the service's own `docker run` or `podman run` has started on a volume's name.
+
+Such a container doesn't use the service's path, so its mounts look like those of any unrelated container that names
+the volume. But it outlives a client that is killed or loses its daemon, and the next turn would start a second writer
+beside it. A client's container is the first container with the client's image and volume that the engine has created
+since the client began.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import time
+from collections.abc import Collection, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from volstore.cli_common.output import complain
+from volstore.linux import cgroups, proc_stat
+from volstore.linux.containers import DOCKER, Container
+from volstore.run import images
+from volstore.run.containers import ticks
+from volstore.run.engines import Engines, Facts
+
+_SOURCE = re.compile(r"(?:^| )(?:-[ditPq]*v[ =]?|--volume[ =]|--mount[ =](?:\S*,)?(?:src|source)=)([\w.-]+)")
+
+
+class _Client(NamedTuple):
+    """`began` is a date, because the engine gives the creation of a container as a date."""
+
+    engine: str
+    image: str
+    volume: str
+    began: float
+
+
+def volume_named_in(command: Sequence[str], volumes: Collection[str]) -> str:
+    """Return the first of the volumes that a `docker run` or `podman run` mounts by its name, or ""."""
+    named = _SOURCE.findall(" ".join(command)) if command and images.named_in(command) else ()
+    return next((name for name in named if name in volumes), "")
+
+
+class Clients:
+    """The clients of one turn, whose containers are added to `found`. A script's clients are looked for in `cgroup`."""
+
+    def __init__(self, volumes: Collection[str], engines: Engines, cgroup: Path | None, found: set[Container]) -> None:
+        self._volumes, self._engines, self._cgroup = volumes, engines, cgroup
+        self._noted: set[tuple[int, int]] = set()
+        self._unmatched: dict[int, _Client] = {}
+        self._found = found
+
+    @property
+    def has_unmatched(self) -> bool:
+        """Whether a client may have a container that hasn't been found yet."""
+        return bool(self._unmatched)
+
+    def note(self, pid: int, command: Sequence[str]) -> None:
+        """Take note of a process of the service, if it is a client that names one of the volumes."""
+        volume, life = volume_named_in(command, self._volumes), proc_stat.life_of(pid)
+        if volume and life is not None and (pid, life.started) not in self._noted:
+            self._noted.add((pid, life.started))
+            began = time.time() - (ticks() + 1 - life.started) / os.sysconf("SC_CLK_TCK")
+            self._unmatched[pid] = _Client(Path(command[0]).name, images.named_in(command)[0], volume, began)
+
+    def search(self) -> None:
+        """Take note of the clients that a script has started."""
+        for pid in cgroups.members(self._cgroup) if self._cgroup else ():
+            with contextlib.suppress(OSError):  # The process has ended.
+                # Reading the command line of a process that waits for dead storage could hang, so its name comes first.
+                if Path(f"/proc/{pid}/comm").read_bytes() in (b"docker\n", b"podman\n"):
+                    self.note(pid, os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes()).split("\0")[:-1])
+
+    async def match(self) -> None:
+        """Ask the engine for the clients' containers. Raises OSError."""
+        for pid, client in sorted(self._unmatched.items(), key=lambda item: item[1].began):
+            has_ended = proc_stat.life_of(pid) is None
+            listed = await self._engines.listed(client.engine, "--all", f"--filter=volume={client.volume}")
+            made = [
+                each
+                for each in await self._engines.inspect(set(listed) - self._found)
+                if each.created >= client.began and images.repository(each.image) == images.repository(client.image)
+            ]
+            if made or has_ended:
+                del self._unmatched[pid]
+            if made:
+                self._found.add(made[0].container)
+                await self._remove_policy(made[0])
+
+    async def _remove_policy(self, made: Facts) -> None:
+        """Keep Docker from starting a container by itself, beside the container of a later turn. The blocked path can't
+        do that for a container that names its volume."""
+        is_named = any(mount.get("Driver") == "volstore" for mount in made.mounts)
+        if is_named and made.container.engine == DOCKER and made.policy not in ("", "no"):
+            try:
+                await self._engines.ask(DOCKER, "update", "--restart=no", made.container.id)
+            except OSError as error:
+                complain(f"Warning: Docker may start the container {made.name} again beside the service: {error}")
