@@ -18,7 +18,7 @@ async def test_a_restart_of_docker_counts_although_no_search_had_found_the_conta
 ):
     def show(daemon, *running):
         monkeypatch.setattr(containers, "docker_daemon", lambda: daemon)
-        monkeypatch.setattr(containers, "using", lambda: running)
+        monkeypatch.setattr(containers, "using", lambda also: running)
 
     monkeypatch.setattr(of_service, "DAEMON_SECONDS", 0)
     own = of_service.ServiceContainers([], None, None)
