@@ -274,6 +274,36 @@ def test_a_container_that_names_the_volume_stays_the_service_when_docker_restart
     assert service.log() == ["starts", "stops"]
 
 
+def test_a_restart_of_a_container_that_names_the_volume_does_not_end_the_service(host, service):
+    running = by_name(host, service)
+    host.sh(f"docker restart {running()[0]}")
+    service.is_detached()
+    host.sh(f"systemctl stop {service.name}")
+    assert not running()
+
+
+def test_an_earlier_container_of_a_script_is_not_taken_for_that_of_its_last_client(host, service):
+    host.sh(f'docker import -c \'CMD ["sleep", "500"]\' /bb.tar idle; docker volume create -d volstore {service.name}')
+    options = f"--network none --stop-timeout 0 -v {service.name}:/data -l of={service.name}"
+    other = f'docker start $(docker create {options} idle sh -c "{WRITER}")'
+    host.write("/root/start", f"#!/bin/sh\n{other}\nexec docker run {options} idle\n", "755")
+    service.files = service.files.parent
+    service.start("/root/start", f"{service.path} --stop-timeout 4s")
+    listed = f"docker ps -q -f label=of={service.name}"
+    until(lambda: len(host.sh(listed).split()) == 2, "both containers run")
+    host.sh(f"systemctl stop {service.name}")
+    assert len(host.sh(listed).split()) == 1
+    service.writes()
+
+
+def test_a_client_that_found_no_docker_does_not_make_the_service_wait_for_other_containers(host, service):
+    running = by_name(host, service)
+    host.sh(f"systemctl stop {service.name}; systemctl stop docker.socket docker; systemctl start {service.name}")
+    until(lambda: host.run(f"systemctl is-failed {service.name}").returncode == 0, "the command has failed")
+    host.sh(f"systemctl start docker; systemctl start {service.name}")
+    until(running, "the service runs again")
+
+
 def test_monitors_do_not_keep_a_service_from_starting_again_where_its_volume_is_kept(host, service):
     service.start(service.container("docker", "--rm"))
     idle = "--network none {} bb sleep 600"

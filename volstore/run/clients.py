@@ -2,8 +2,8 @@
 
 Such a container doesn't use the service's path, so its mounts look like those of any unrelated container that names
 the volume. But it outlives a client that is killed or loses its daemon, and the next turn would start a second writer
-beside it. A client's container is the first container with the client's image and volume that the engine has created
-since the client began.
+beside it. A client's container is the first container with the client's volume, image, arguments and name that the
+engine has created since the client's process began.
 """
 
 from __future__ import annotations
@@ -24,15 +24,18 @@ from volstore.run.containers import ticks
 from volstore.run.engines import Engines, Facts
 
 _SOURCE = re.compile(r"(?:^| )(?:-[ditPq]*v[ =]?|--volume[ =]|--mount[ =](?:\S*,)?(?:src|source)=)([\w.-]+)")
+_NAME = re.compile(r" --name[ =](\S+)")
 
 
 class _Client(NamedTuple):
-    """`began` is a date, because the engine gives the creation of a container as a date."""
+    """`began` is a date, because the engine gives the creation of a container as a date. `had_engine` says that the
+    engine was running when the client was noted."""
 
     engine: str
-    image: str
+    command: Sequence[str]
     volume: str
     began: float
+    had_engine: bool
 
 
 def volume_named_in(command: Sequence[str], volumes: Collection[str]) -> str:
@@ -49,6 +52,8 @@ class Clients:
         self._noted: set[tuple[int, int]] = set()
         self._unmatched: dict[int, _Client] = {}
         self._found = found
+        self.may_be_restarted = False
+        """Whether `docker restart` would end a client and bring its container back. A client with --rm stays."""
 
     @property
     def has_unmatched(self) -> bool:
@@ -61,7 +66,8 @@ class Clients:
         if volume and life is not None and (pid, life.started) not in self._noted:
             self._noted.add((pid, life.started))
             began = time.time() - (ticks() + 1 - life.started) / os.sysconf("SC_CLK_TCK")
-            self._unmatched[pid] = _Client(Path(command[0]).name, images.named_in(command)[0], volume, began)
+            engine = Path(command[0]).name
+            self._unmatched[pid] = _Client(engine, command, volume, began, self._engines.is_there(engine))
 
     def search(self) -> None:
         """Take note of the clients that a script has started."""
@@ -75,17 +81,29 @@ class Clients:
         """Ask the engine for the clients' containers. Raises OSError."""
         for pid, client in sorted(self._unmatched.items(), key=lambda item: item[1].began):
             has_ended = proc_stat.life_of(pid) is None
-            listed = await self._engines.listed(client.engine, "--all", f"--filter=volume={client.volume}")
-            made = [
-                each
-                for each in await self._engines.inspect(set(listed) - self._found)
-                if each.created >= client.began and images.repository(each.image) == images.repository(client.image)
-            ]
+            can_have_made = client.had_engine or self._engines.is_there(client.engine)
+            made = await self._container_of(client, has_ended=has_ended) if can_have_made else None
             if made or has_ended:
                 del self._unmatched[pid]
             if made:
-                self._found.add(made[0].container)
-                await self._remove_policy(made[0])
+                self._found.add(made.container)
+                self.may_be_restarted |= "--rm" not in client.command
+                await self._remove_policy(made)
+
+    async def _container_of(self, client: _Client, *, has_ended: bool) -> Facts | None:
+        image, *arguments = images.from_image_on(client.command)
+        name = _NAME.search(" ".join(client.command[: -len(arguments) - 1]))
+        listed = await self._engines.listed(client.engine, "--all", f"--filter=volume={client.volume}")
+        for each in await self._engines.inspect(set(listed) - self._found):
+            if each.created < client.began or (each.status == "exited" and not has_ended):
+                continue
+            if images.repository(each.image) != images.repository(image) or (name and name[1] != each.name):
+                continue
+            if each.arguments == arguments or (
+                not arguments and each.arguments == await self._engines.default_arguments(client.engine, each.image_id)
+            ):
+                return each
+        return None
 
     async def _remove_policy(self, made: Facts) -> None:
         """Keep Docker from starting a container by itself, beside the container of a later turn. The blocked path can't

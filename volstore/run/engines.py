@@ -44,6 +44,7 @@ class Facts(NamedTuple):
     grace_seconds: float
     mounts: Sequence[Mapping[str, Any]]
     hostname_file: str
+    arguments: Sequence[str] = ()
 
     @property
     def is_one_off(self) -> bool:
@@ -68,6 +69,7 @@ def _facts(engine: str, shown: dict[str, Any]) -> Facts:
         grace_seconds=max(0, config.get("StopTimeout") or GRACE_SECONDS),
         mounts=shown.get("Mounts") or (),
         hostname_file=shown.get("HostnamePath", ""),
+        arguments=config.get("Cmd") or [],
     )
 
 
@@ -135,6 +137,14 @@ class Engines:
             singles = [await self.image_ids(engine, [name]) for name in names if len(names) > 1]
             return {name: id for single in singles for name, id in single.items()}
         return dict(zip(names, re.findall(r"^(?:sha256:)?([0-9a-f]{64})$", text, re.MULTILINE), strict=False))
+
+    async def default_arguments(self, engine: str, image_id: str) -> list[str]:
+        """Return the arguments that a container of an image gets if its command line has none."""
+        text = await self.ask(engine, "image", "inspect", image_id)
+        try:
+            return list((_json_in(text)[0].get("Config") or {}).get("Cmd") or ())
+        except (ValueError, LookupError, TypeError) as error:
+            raise OSError(f"the output of {engine} image inspect can't be read: {error!r}") from None
 
     async def read_project(self) -> Plan:
         """Return what the command would start. Only Compose 2 can tell."""

@@ -18,12 +18,17 @@ _SWITCH = re.compile(
 
 def named_in(command: Sequence[str]) -> list[str]:
     """Return the image of a `docker run` or `podman run` in a list, which is empty for any other command."""
+    return from_image_on(command)[:1]
+
+
+def from_image_on(command: Sequence[str]) -> list[str]:
+    """Return the image of a `docker run` or `podman run` and the arguments after it, or [] for any other command."""
     words = iter(command[2:] if "container" in command[1:2] else command[1:])
     if Path(command[0]).name not in ("docker", "podman") or next(words, "") != "run" or "--rootfs" in command:
         return []
     for word in words:
         if not word.startswith("-"):
-            return [word]
+            return [word, *words]
         if re.fullmatch(r"--[\w-]+|-[ditPq]*\w", word) and not _SWITCH.fullmatch(word):
             next(words, "")
     return []

@@ -35,7 +35,7 @@ from volstore.run.agent import Agent
 from volstore.run.checks import AFTER_PAUSE_SECONDS, NOT_PASSED, STALL_SECONDS, HealthCheck, StorageCheck
 from volstore.run.clients import Clients
 from volstore.run.compose import time_option
-from volstore.run.containers import ServiceContainers, places_of, send
+from volstore.run.containers import RESTART_SECONDS, ServiceContainers, places_of, send
 from volstore.run.engines import GRACE_SECONDS, Engines
 from volstore.run.network import Network
 from volstore.run.service import NOT_STARTED, News, Service
@@ -409,6 +409,8 @@ class Turn:
         await command.ended.wait()
         if self._clients.has_unmatched:
             await self._survey.look(_LAST_LOOK_SECONDS)
+        if self._clients.may_be_restarted:
+            await self._news.until(self._containers.find, RESTART_SECONDS)
         status, are_expected = command.status or 0, self._service.has_containers
         if self._news.ending is None and (
             self._survey.is_being_changed()
