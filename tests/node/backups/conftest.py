@@ -10,6 +10,7 @@ import subprocess
 import msgspec
 import pytest
 
+from tests.node.backups.keys import cheapen
 from tests.node.backups.servers import program
 from volstore.node.backups import reserve
 from volstore.node.backups.jobs import BackupJobs
@@ -133,6 +134,8 @@ def first_backup(tmp_path_factory):
     assert node.do(Setup, may_create=True) == Catalogue(created=True)
     made = node.save(may_create=True).made
     (node.place / "volstore/reserve").unlink()
+    for key in list(node.place.glob("*/keys/*")):
+        cheapen(key, PASSWORD)
     return node.folder, made
 
 
