@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import json
 import time
 
 import pytest
@@ -235,7 +236,7 @@ def by_name(host, service, options="", *, engine="docker", in_script=False):
     service.start("/root/start" if in_script else command)
     host.sh(f"{run} -d -l role=other bb sleep 600")
     holds = f"grep -rh '\"{service.name}\"' /var/lib/volstore/node/holds"
-    until(lambda: '"has_containers":true' in host.sh(holds), "the run knows that it has a container")
+    until(lambda: f'"containers":[["{engine}"' in host.sh(holds), "the node agent knows the service's container")
 
     def running():
         listed = f"{engine} ps -q -f label=of={service.name} -f label=role="
@@ -260,6 +261,59 @@ def test_a_container_that_names_the_volume_ends_with_its_killed_client(host, ser
     host.sh(f"for pid in $(cat {processes}); do if grep -qx docker /proc/$pid/comm; then kill -9 $pid; fi; done")
     until(lambda: not running(), "the container has ended")
     assert service.log() == ["starts", "stops"]
+
+
+def test_a_container_that_names_the_volume_is_in_health_and_ends_with_its_killed_run(host, service):
+    running = by_name(host, service, in_script=True)
+    route = f"/v1/volume/csi/{service.name}/problems?notices=true"
+    until(lambda: "mounted-by-name" in str(host.lab.api("GET", route)), "health names the risk")
+    host.sh("systemctl restart volstore-node")
+    service.kill()
+    until(lambda: not running(), "the container has ended")
+    assert service.is_silent()
+
+
+def test_a_script_that_has_detached_an_unseen_container_does_not_start_a_second_writer(host, service):
+    options = f"--network none --volume-driver volstore -v {service.name}:/data -l of={service.name}"
+    host.write("/root/start", f'#!/bin/sh\ndocker start $(docker create {options} bb sh -c "{WRITER}")\n', "755")
+    service.files = service.files.parent
+    service.start("/root/start")
+    until(lambda: host.run(f"systemctl is-active {service.name}").returncode, "the run has ended")
+    host.sh(f"systemctl start {service.name}")
+    service.says("a container still has")
+    assert service.log() == ["starts"]
+
+
+@pytest.mark.parametrize("in_script", [False, True])
+def test_docker_does_not_bring_back_the_unnamed_container_of_an_earlier_turn(host, service, in_script):
+    options = f"-d --restart always -l of={service.name}"
+    command = service.container("docker", options).replace(f"--name {service.name}", "")
+    host.write("/root/start", f"#!/bin/sh\n{command}\n", "755")
+    listed = f"docker ps -q -f label=of={service.name}"
+    service.start("/root/start" if in_script else command)
+    policy = f"docker inspect -f '{{{{.HostConfig.RestartPolicy.Name}}}}' $({listed})"
+    until(lambda: host.sh(policy).strip() == ("unless-stopped" if in_script else "no"), "the policy is safe")
+    host.sh(f"systemctl restart {service.name}")
+    until(lambda: service.log().count("starts") == 2, "the service has started again")
+    host.sh("systemctl restart docker")
+    assert len(host.sh(listed).split()) == 1
+
+
+def test_a_container_that_is_just_starting_is_not_stopped_with_the_service(host, service):
+    """The hook holds the container at the moment when it still has all the host's mounts."""
+    hook = {"path": "/bin/sh", "args": ["sh", "-c", "touch /run/held; while [ -e /run/held ]; do sleep 0.2; done"]}
+    file = {"version": "1.0.0", "hook": hook, "when": {"always": True}, "stages": ["createRuntime"]}
+    host.write("/root/hooks/hold.json", json.dumps(file))
+    service.start(service.container("docker", "--rm"))
+    other = "podman --hooks-dir /root/hooks run --rm --network none bb /bin/true"
+    host.sh(f"({other}; echo $? > /root/status) >/root/output 2>&1 &")
+    until(lambda: host.run("test -e /run/held").returncode == 0, "the container is held")
+    try:
+        host.sh(f"systemctl stop --no-block {service.name}")
+        until(lambda: host.run(f"test -L {service.path}").returncode == 0, "the path is blocked")
+    finally:
+        host.sh("rm /run/held")
+    assert until(lambda: host.run("cat /root/status 2>/dev/null").stdout, "the container has ended") == "0\n"
 
 
 @pytest.mark.parametrize("options", ["", "-d --restart always"])

@@ -4,7 +4,7 @@ import shlex
 
 import pytest
 
-from volstore.run.clients import volume_named_in
+from volstore.run.clients import volume_named_in, without_unsafe_policy
 
 
 @pytest.mark.parametrize(
@@ -22,3 +22,18 @@ from volstore.run.clients import volume_named_in
 )
 def test_a_client_names_a_volume_only_as_the_source_of_a_mount(command, expected):
     assert volume_named_in(shlex.split(command), ("db", "wal")) == expected
+
+
+@pytest.mark.parametrize(
+    "expected",
+    [
+        "docker run -d --restart always -v /srv/db:/data --restart=no image --name db",
+        "podman container run --restart=on-failure --name=db -v db:/data --restart=no -- image",
+        "docker run --restart always --name db -v /srv/db:/data image",
+        "docker run -v db:/data image --restart always",
+        "tool run --restart always image",
+    ],
+)
+def test_a_policy_is_turned_off_only_if_it_could_bring_back_an_earlier_turns_container(expected):
+    typed = expected.replace(" --restart=no", "")
+    assert without_unsafe_policy(typed.split(), ["db"]) == expected.split()

@@ -272,6 +272,7 @@ _INVENTORY = http.Object(
         "LeftBehind": ("left_behind", http.ListOf(IDENTIFIER)),
         "Crashing": ("crashing", IDENTIFIER),
         "Doubt": ("doubt", IDENTIFIER),
+        "NamedVolume": ("named_volume", IDENTIFIER),
         "State": ("state", IDENTIFIER),
     },
 )

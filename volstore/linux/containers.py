@@ -173,6 +173,11 @@ def using(*places: Place, also: Callable[[Container], bool] | None = None) -> li
     return found
 
 
+def has_volume_of(place: Place, container: Running) -> bool:
+    """Return whether a container has mounted the place's volume in any way, such as by the volume's name."""
+    return bool(_own_mounts_of(place, _mounts(container)))
+
+
 def points_on_host(container: Running, places: Collection[Place]) -> set[str]:
     """Return the mount points in a container that show something of this host's disks, other than the places."""
     return {
@@ -220,20 +225,27 @@ def _uses(place: Place, began: int, sources: list[str], mounts: list[Mount], tab
     is_new = began >= place.since
     if any(_is_in(source, place.directory) for source in sources):
         return is_new or not place.is_shared
-    # A mount below a propagating mount is a copy that the kernel removes together with the host's mount.
-    propagating = {mount.id for mount in mounts if mount.point != "/" and (mount.shared or mount.slave)}
-    shown = [mount for mount in mounts if _shows(mount, place) and mount.parent not in propagating]
+    shown = _own_mounts_of(place, mounts)
     if not shown or not is_new:
         return False
     # The volume's other users have it through another mount on the host: the plugin, a monitor that sees all of the
     # host, or a container that names the volume itself.
     points = {mount.point for mount in table if _shows(mount, place) and not is_local_volume(mount.point)}
     others = points if place.is_shared else points - {place.directory}
+    # Any container that is just starting still has a copy of all the host's mounts, at the same points.
+    if any(mount.point in others and _shows(mount, place) for mount in mounts):
+        return False
     return not any(
         any(_is_in(source, other) or _is_in(other, source) for source in sources)
         or (not sources and any(mount.point.endswith(other) for mount in shown))
         for other in others
     )
+
+
+def _own_mounts_of(place: Place, mounts: list[Mount]) -> list[Mount]:
+    """A mount below a propagating mount is left out, because the kernel removes it together with the host's mount."""
+    propagating = {mount.id for mount in mounts if mount.point != "/" and (mount.shared or mount.slave)}
+    return [mount for mount in mounts if _shows(mount, place) and mount.parent not in propagating]
 
 
 def _shows(mount: Mount, place: Place) -> bool:

@@ -44,14 +44,31 @@ def volume_named_in(command: Sequence[str], volumes: Collection[str]) -> str:
     return next((name for name in named if name in volumes), "")
 
 
+def without_unsafe_policy(command: Sequence[str], volumes: Collection[str]) -> Sequence[str]:
+    """Return the command, with the restart policy of a `docker run` or `podman run` turned off if it is unsafe.
+
+    Without --name, each turn makes a further container, and the engine would bring the earlier ones back beside it.
+    A container that names its volume would come back even on a standby, where the service's path is blocked.
+    """
+    rest = images.from_image_on(command)
+    before = command[: -len(rest)] if rest else ()
+    options = {word.partition("=")[0] for word in before}
+    if "--restart" not in options or ("--name" in options and not volume_named_in(command, volumes)):
+        return command
+    end = len(before) - (before[-1] == "--")
+    return [*command[:end], "--restart=no", *command[end:]]
+
+
 class Clients:
     """The clients of one turn, whose containers are added to `found`. A script's clients are looked for in `cgroup`."""
 
-    def __init__(self, volumes: Collection[str], engines: Engines, cgroup: Path | None, found: set[Container]) -> None:
+    def __init__(self, volumes: Collection[str], engines: Engines, cgroup: Path | None, found: list[Container]) -> None:
         self._volumes, self._engines, self._cgroup = volumes, engines, cgroup
         self._noted: set[tuple[int, int]] = set()
         self._unmatched: dict[int, _Client] = {}
         self._found = found
+        self.named_volume = ""
+        """The first volume that a client has named, or ""."""
         self.may_be_restarted = False
         """Whether `docker restart` would end a client and bring its container back. A client with --rm stays."""
 
@@ -65,6 +82,7 @@ class Clients:
         volume, life = volume_named_in(command, self._volumes), proc_stat.life_of(pid)
         if volume and life is not None and (pid, life.started) not in self._noted:
             self._noted.add((pid, life.started))
+            self.named_volume = self.named_volume or volume
             began = time.time() - (ticks() + 1 - life.started) / os.sysconf("SC_CLK_TCK")
             engine = Path(command[0]).name
             self._unmatched[pid] = _Client(engine, command, volume, began, self._engines.is_there(engine))
@@ -86,7 +104,7 @@ class Clients:
             if made or has_ended:
                 del self._unmatched[pid]
             if made:
-                self._found.add(made.container)
+                self._found.append(made.container)
                 self.may_be_restarted |= "--rm" not in client.command
                 await self._remove_policy(made)
 
@@ -94,7 +112,7 @@ class Clients:
         image, *arguments = images.from_image_on(client.command)
         name = _NAME.search(" ".join(client.command[: -len(arguments) - 1]))
         listed = await self._engines.listed(client.engine, "--all", f"--filter=volume={client.volume}")
-        for each in await self._engines.inspect(set(listed) - self._found):
+        for each in await self._engines.inspect(set(listed).difference(self._found)):
             if each.created < client.began or (each.status == "exited" and not has_ended):
                 continue
             if images.repository(each.image) != images.repository(image) or (name and name[1] != each.name):

@@ -30,6 +30,7 @@ FRESH_SECONDS = 60.0
 """A script is taken to have started a container if it ends within so many seconds of that container's start."""
 _LOOK_SECONDS = 0.25
 _LONGEST_PAUSE = 30.0
+_NEWEST = 16
 
 
 def ticks(seconds_ago: float = 0) -> int:
@@ -43,11 +44,24 @@ def places_of(service: Service, directories: Mapping[str, str]) -> list[Place]:
     A volume without a path is in the node agent's own directory, which containers that name the volume get too. Those
     can't be told from the service's, so such a place counts only if the command is known to start containers.
     """
+    return [place for place in _places(service, directories) if service.has_containers or not place.is_shared]
+
+
+def fresh_users(service: Service, directories: Mapping[str, str], since: int) -> list[Running]:
+    """Return the containers that have mounted one of the service's volumes in any way, and have started both lately and
+    after the tick `since`."""
+    since = max(since, ticks(FRESH_SECONDS))
+    fresh = [each for each in containers.every() if each.began >= since]
+    places = _places(service, directories) if fresh else []
+    return [each for each in fresh if any(containers.has_volume_of(place, each) for place in places)]
+
+
+def _places(service: Service, directories: Mapping[str, str]) -> list[Place]:
     table, now = mountinfo.read(), ticks()
     places = []
     for volume, directory in directories.items():
         is_shared = not service.paths[volume]
-        if (mount := table.holding(directory)) is not None and (service.has_containers or not is_shared):
+        if (mount := table.holding(directory)) is not None:
             root = Path(mount.root, Path(directory).relative_to(mount.point))
             places.append(Place(directory, (mount.device, str(root)), now, is_shared))
     return places
@@ -93,12 +107,18 @@ class ServiceContainers:
         self.were_seen = False
         self.labelled: set[Container] = set()
         """The containers that the engine has named as the project's. Only for root and Docker is that not needed."""
-        self.of_clients: set[Container] = set()
-        """The containers that the command has started on a volume's name (clients.py)."""
+        self.of_clients: list[Container] = []
+        """The containers that the command has started on a volume's name (clients.py), oldest first."""
 
     def all(self) -> list[Running]:
         """Return the running containers, with those in the turn's cgroup."""
-        return compose.running(self._project(), *self.places, known=self.labelled | self.of_clients)
+        return compose.running(self._project(), *self.places, known=self.labelled.union(self.of_clients))
+
+    def present_of_clients(self) -> list[Container]:
+        """Return the clients' containers that run, or are so new that they may be about to start. A script may start
+        thousands of short-lived containers in one turn."""
+        older, newest = self.of_clients[:-_NEWEST], self.of_clients[-_NEWEST:]
+        return [each.container for each in (containers.every() if older else ()) if each.container in older] + newest
 
     def find(self) -> list[Running]:
         found = [each for each in self.all() if not each.is_in(self._cgroup)]

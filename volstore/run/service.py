@@ -122,13 +122,14 @@ class News:
         """The images that the last holder has used, each with its ID."""
         self.planned_mounts: dict[str, str] = {}
         """What this host's Compose file would mount. It is reported between turns, in place of `mounts`."""
-        # The next six fields are those of the run's `Inventory` (protocol/work.py).
+        # The next seven fields are those of the run's `Inventory` (protocol/work.py).
         self.mounts: dict[str, str] = {}
         self.images: dict[str, str] = {}
         self.used: dict[str, str] = {}
         self.left_behind: list[str] = []
         self.crashing = ""
         self.doubt = ""
+        self.named_volume = ""
         self.ending: signal.Signals | None = None
         """The signal that has asked the run to end. SIGTERM replaces any other signal that came before it."""
         self.standstills = Standstills(self.wake)

@@ -37,7 +37,8 @@ _DIRECTORY_LABEL = "com.docker.compose.project.working_dir"
 
 
 class Survey:
-    """Keeps the news about the containers of one turn up to date. `changed` is called when the project has changed."""
+    """Keeps the news about the containers of one turn up to date. `changed` is called when the project has changed,
+    or a client's container has been found."""
 
     def __init__(
         self,
@@ -87,13 +88,13 @@ class Survey:
 
     async def watch(self) -> None:
         """Look at the containers regularly, and more often at first, until the task is cancelled."""
-        pause, told = 1.0, self._news.project
+        pause, told = 1.0, (self._news.project, 0)
         while True:
             await asyncio.sleep(pause)
             pause = min(pause * 1.25, LOOK_SECONDS)
             await self.look()
-            if self._news.project != told:
-                told = self._news.project
+            if (present := (self._news.project, len(self._running.of_clients))) != told:
+                told = present
                 await self._changed()
 
     async def until_up(self) -> None:
@@ -112,6 +113,7 @@ class Survey:
     async def look(self, seconds: float = ASK_SECONDS) -> None:
         """Ask the engine now. If it doesn't answer in time, its last answer stays."""
         self._clients.search()
+        self._news.named_volume = self._clients.named_volume
         has_clients = self._clients.has_unmatched or self._running.of_clients
         if not (has_clients or self._news.project or self._running.were_seen or self._engines.own):
             return
@@ -228,8 +230,9 @@ class Survey:
 
     async def _tame_policies(self) -> None:
         """Change `restart: always` to `unless-stopped`. The only difference is that Docker, when it starts, brings back
-        a container of the first kind even if it was stopped, and this host may be a standby by then."""
-        known = self._known.values() if self._news.project else ()
+        a container of the first kind even if it was stopped, and by then this host may be a standby, or run a later
+        container of the service."""
+        known = self._known.values()
         if ids := [each.container.id for each in known if each.policy == "always" and each.container.engine == DOCKER]:
             with contextlib.suppress(OSError):  # A container that is just restarting gets it at the next look.
                 await self._engines.ask(DOCKER, "update", "--restart=unless-stopped", *ids)

@@ -26,6 +26,7 @@ from pathlib import Path
 from volstore.cli_common.output import Failed, complain
 from volstore.common.tasks import Supervisor, wait_for
 from volstore.linux import addresses, cgroups, systemd
+from volstore.linux.containers import Running
 from volstore.linux.storage_ways import ways_to
 from volstore.linux.workload import Child, Children, ending_of
 from volstore.protocol.control_socket import Line
@@ -33,9 +34,9 @@ from volstore.protocol.service_events import AILING, ENDED, FAILED, MOST_WAYS, R
 from volstore.protocol.service_states import STOPPED
 from volstore.run.agent import Agent
 from volstore.run.checks import AFTER_PAUSE_SECONDS, NOT_PASSED, STALL_SECONDS, HealthCheck, StorageCheck
-from volstore.run.clients import Clients
+from volstore.run.clients import Clients, without_unsafe_policy
 from volstore.run.compose import time_option
-from volstore.run.containers import RESTART_SECONDS, ServiceContainers, places_of, send
+from volstore.run.containers import RESTART_SECONDS, ServiceContainers, fresh_users, places_of, send, ticks
 from volstore.run.engines import GRACE_SECONDS, Engines
 from volstore.run.network import Network
 from volstore.run.service import NOT_STARTED, News, Service
@@ -133,6 +134,10 @@ class Turn:
         self.command: Child | None = None
         self._is_detached = False
         """Whether the command has ended, and the service goes on in its containers."""
+        self._first_tick = ticks()
+        self._suspects: list[Running] = []
+        """Containers of the volumes that appeared shortly before the command succeeded. A script may have started them
+        with `docker run -d`, whose client ends too soon to be seen. They may be unrelated, so none is stopped."""
         self._last_hook: Child | None = None
         self._taken = ""
         """The node agent's reason for taking the volume away, such as a move. It is empty while the volume may stay."""
@@ -162,7 +167,7 @@ class Turn:
     def may_have_left_container(self) -> bool:
         """Whether a container of the service may still run unnoticed. A killed command had no chance to stop its
         container, and an engine that doesn't answer can't say which container a client has started."""
-        return self.was_killed or self._clients.has_unmatched
+        return self.was_killed or self._clients.has_unmatched or any(each.lives for each in self._suspects)
 
     @property
     def has_told_stuck(self) -> bool:
@@ -307,12 +312,14 @@ class Turn:
     async def _run_command(self) -> End:
         """Run the command until the service is over. The end of a maintenance starts it again, if it has ended."""
         service, news = self._service, self._news
-        outcome = _Outcome.MUST_START
+        outcome, words = _Outcome.MUST_START, without_unsafe_policy(service.command, service.paths)
+        if words != service.command:
+            complain("Warning: the container's --restart is ignored, because it could start a second writer")
         try:
             while outcome is _Outcome.MUST_START and await self._may_run():
                 try:
                     self.command = command = self._children.start(
-                        service.command, self._variables, cgroup=self._leaf("command"), user=service.user
+                        words, self._variables, cgroup=self._leaf("command"), user=service.user
                     )
                 except OSError as error:
                     complain(f"Error: {service.command[0]} can't be run: {error.strerror}")
@@ -407,6 +414,8 @@ class Turn:
         """Wait until the service has ended by itself. An attached `docker compose up` also ends when the owner restarts
         or replaces the containers, and the service then goes on without it."""
         await command.ended.wait()
+        if command.status == 0:
+            self._suspects += fresh_users(self._service, self._directories, self._first_tick)
         if self._clients.has_unmatched:
             await self._survey.look(_LAST_LOOK_SECONDS)
         if self._clients.may_be_restarted:
@@ -522,11 +531,12 @@ class Turn:
             await asyncio.sleep(TICK_SECONDS)
 
     async def tell_of_containers(self) -> None:
-        """If the service has had containers, tell the node agent, which then blocks the paths after the turn."""
-        project = self._news.project
-        for names in self._holds.values() if self._containers.were_seen or project else ():
+        """If the service has had containers, tell the node agent, which then blocks the paths after the turn, and kills
+        the containers if this run dies."""
+        project, known = self._news.project, self._containers.present_of_clients()
+        for names in self._holds.values() if self._containers.were_seen or project or known else ():
             try:
-                await self._agent.done("hold-has-containers", {**names, "Project": project})
+                await self._agent.done("hold-has-containers", {**names, "Project": project, "Containers": known})
             except Failed:
                 complain("Warning: the node agent is too old to look after the service's containers: restart it")
                 return

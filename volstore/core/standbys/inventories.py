@@ -41,7 +41,7 @@ def _size_refusal(found: rows.Inventory) -> Refusal | None:
     ):
         if len(items) > most:
             return Refusal(400, f"validation: {name} may have {most} entries")
-    texts = [found.crashing, found.doubt, found.state, *found.left_behind, *found.volumes]
+    texts = [found.crashing, found.doubt, found.named_volume, found.state, *found.left_behind, *found.volumes]
     texts += [text for pair in (*found.used.items(), *found.images.items(), *found.mounts.items()) for text in pair]
     if any(len(text) > LONGEST_ITEM for text in texts):
         return Refusal(400, f"validation: each text of an inventory may have {LONGEST_ITEM} characters")

@@ -74,6 +74,7 @@ class Inventory(Frozen, frozen=True, kw_only=True):
     crashing: str = ""
     doubt: str = ""
     state: str = RUNNING
+    named_volume: str = ""
 
 
 class FullStandby(ReportedStandby, frozen=True, kw_only=True):

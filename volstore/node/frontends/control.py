@@ -23,6 +23,7 @@ from volstore.csi.sockets import make_room
 from volstore.linux import processes
 from volstore.linux.addresses import parse as parse_address
 from volstore.linux.compose import Project
+from volstore.linux.containers import Container
 from volstore.node.frontends.claimed import Claimed
 from volstore.node.frontends.claiming import RequestFailed, Update, WantedMount
 from volstore.node.frontends.mounting import Mounting
@@ -137,7 +138,8 @@ class Control:
                 await self._tell(self._stand_by(_wanted(asked), _peer(writer), asked), reader, writer)
             case "hold-has-containers":
                 project = msgspec.convert(asked["Project"], Project) if asked.get("Project") else None
-                self._holds.note_containers(self._key(asked), project)
+                known = msgspec.convert(asked.get("Containers", ()), tuple[Container, ...])
+                self._holds.note_containers(self._key(asked), project, known)
                 await _say(writer, {"Done": "noted"})
             case "turn-over" | "report" | "confirm":
                 await self._tell(self._standbys.answer(_wanted(asked), _peer(writer), asked), reader, writer)

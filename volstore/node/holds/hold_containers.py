@@ -32,7 +32,8 @@ def _place_of(hold: Hold) -> Place:
 def of(hold: Hold) -> list[Running]:
     """Return the containers of a run, except those in its cgroup, which end with its command."""
     cgroup = Path(hold.cgroup) if hold.cgroup else None
-    return [each for each in compose.running(hold.project, _place_of(hold)) if not each.is_in(cgroup)]
+    found = compose.running(hold.project, _place_of(hold), known=hold.containers)
+    return [each for each in found if not each.is_in(cgroup)]
 
 
 async def kill(hold: Hold) -> bool:

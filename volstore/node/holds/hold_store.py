@@ -16,6 +16,7 @@ import structlog
 
 from volstore.common.private_files import UNFINISHED, replace_private
 from volstore.linux.compose import Project
+from volstore.linux.containers import Container
 from volstore.node.holds.hold_users import Process
 from volstore.node.reconcile.record_store import RecordStoreError
 from volstore.protocol import phrases
@@ -48,6 +49,7 @@ class Hold(msgspec.Struct, frozen=True, kw_only=True):
     - `addresses` are the IP addresses that the owner adds to this host.
     - `has_containers` says that an engine runs containers for the owner. The path is then blocked after the hold.
     - `project` is the Compose project of those containers.
+    - `containers` are those of the owner's containers that name the volume, so that their mounts don't show the owner.
     """
 
     key: HoldKey
@@ -65,6 +67,7 @@ class Hold(msgspec.Struct, frozen=True, kw_only=True):
     addresses: tuple[str, ...] = ()
     has_containers: bool = False
     project: Project | None = None
+    containers: tuple[Container, ...] = ()
 
     def __str__(self) -> str:
         if self.key.kind == CONTAINER:

@@ -26,6 +26,7 @@ from msgspec.structs import replace
 from volstore.common.tasks import wait_for
 from volstore.linux.cgroups import remove_cgroup
 from volstore.linux.compose import Project
+from volstore.linux.containers import Container
 from volstore.node.frontends.claimed import Claimed
 from volstore.node.frontends.claiming import Claiming, RequestFailed, Update, WantedMount, wanted_by
 from volstore.node.frontends.left_addresses import LeftAddresses
@@ -297,10 +298,14 @@ class Holds:
             except HostRefused as refusal:
                 raise RequestFailed(str(refusal)) from None
 
-    def note_containers(self, key: HoldKey, project: Project | None = None) -> None:
+    def note_containers(self, key: HoldKey, project: Project | None = None, known: tuple[Container, ...] = ()) -> None:
         """Note that an engine runs containers for a run's hold."""
-        if (hold := self.get(key)) is not None and (not hold.has_containers or project not in (None, hold.project)):
-            self._rewrite(replace(hold, has_containers=True, project=project))
+        if (hold := self.get(key)) is not None:
+            noted = replace(
+                hold, has_containers=True, project=project or hold.project, containers=known or hold.containers
+            )
+            if noted != hold:
+                self._rewrite(noted)
 
     def _rewrite(self, hold: Hold) -> None:
         self._table.by_volume[hold.key.namespace, hold.key.volume][hold.key] = hold
