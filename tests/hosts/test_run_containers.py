@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import json
 import time
@@ -34,6 +35,8 @@ volumes:
   data:
     driver_opts: {{type: none, o: bind, device: {path}}}
 """
+HOLD = "touch /run/held; while [ -e /run/held ]; do sleep 0.2; done"
+HOOK = {"path": "/bin/sh", "args": ["sh", "-c", HOLD]}
 _NUMBERS = itertools.count()
 
 
@@ -69,10 +72,13 @@ class Service:
         return f"docker compose -p {self.name} -f /root/{self.name}.yaml {up}"
 
     def start(self, command, path=None):
+        self.begin(command, path)
+        self.writes()
+
+    def begin(self, command, path=None):
         arguments = f"{self.name} {path or self.path} -- {command}"
         self.host.write(f"/etc/systemd/system/{self.name}.service", UNIT.format(arguments=arguments))
         self.host.sh(f"systemctl daemon-reload; systemctl start {self.name}")
-        self.writes()
 
     def log(self):
         return (self.files / "log").read_text().split()
@@ -301,8 +307,7 @@ def test_docker_does_not_bring_back_the_unnamed_container_of_an_earlier_turn(hos
 
 def test_a_container_that_is_just_starting_is_not_stopped_with_the_service(host, service):
     """The hook holds the container at the moment when it still has all the host's mounts."""
-    hook = {"path": "/bin/sh", "args": ["sh", "-c", "touch /run/held; while [ -e /run/held ]; do sleep 0.2; done"]}
-    file = {"version": "1.0.0", "hook": hook, "when": {"always": True}, "stages": ["createRuntime"]}
+    file = {"version": "1.0.0", "hook": HOOK, "when": {"always": True}, "stages": ["createRuntime"]}
     host.write("/root/hooks/hold.json", json.dumps(file))
     service.start(service.container("docker", "--rm"))
     other = "podman --hooks-dir /root/hooks run --rm --network none bb /bin/true"
@@ -314,6 +319,52 @@ def test_a_container_that_is_just_starting_is_not_stopped_with_the_service(host,
     finally:
         host.sh("rm /run/held")
     assert until(lambda: host.run("cat /root/status 2>/dev/null").stdout, "the container has ended") == "0\n"
+
+
+@contextlib.contextmanager
+def held_in_runc(host, service, script):
+    """Start the README's kind of service. The script runs before the first `runc create`, and must lead to HOLD."""
+    runc = host.sh("command -v runc").strip()
+    once = f'case " $* " in *" create "*) if rm /run/armed 2>/dev/null; then {script}; fi;; esac'
+    host.write("/root/wrapper", f'#!/bin/sh\n{once}\nexec /root/runc "$@"\n', "755")
+    host.sh(f"cp -n {runc} /root/runc; mount --bind /root/wrapper {runc}; touch /run/armed")
+    try:
+        service.begin(service.container("docker", "--rm").replace("--name ", "-l of="))
+        until(lambda: host.run("test -e /run/held").returncode == 0, "the container is held")
+        yield
+    finally:
+        host.sh(f"rm -f /run/held; umount -l {runc}")
+
+
+def test_a_container_that_is_being_created_ends_with_its_killed_run(host, service):
+    with held_in_runc(host, service, f"""sed -i 's|"prestart":\\[|&{json.dumps(HOOK)},|' config.json"""):
+        service.kill()
+        until(lambda: host.run(f"test -L {service.path}").returncode == 0, "the path is blocked")
+    service.has_left()
+
+
+def test_a_container_that_docker_starts_late_does_not_run_beside_that_of_the_next_turn(host, service):
+    with held_in_runc(host, service, HOLD):
+        service.kill()
+        service.has_left()
+        host.sh(f"systemctl start {service.name}")
+        until(lambda: host.run("pgrep -f '^docker stop'").stdout or service.ticks(), "the next turn has begun")
+        assert service.is_silent()
+    until(lambda: host.journal(service.name).count("running:") >= 2, "the command has started again")
+    service.writes()
+    until(lambda: len(host.sh(f"docker ps -aqf label=of={service.name}").split()) == 1, "one container is left")
+
+
+def test_companions_keep_their_policy_and_do_not_keep_a_service_down(host, service):
+    service.start(service.container("docker", "--rm"))
+    idle = f"docker run -d --network none --stop-timeout 0 -l of={service.name}"
+    host.sh(f"{idle} --volume-driver volstore -v {service.name}:/data bb sleep 600")
+    host.sh(f"{idle} --name reader --restart always -v {service.path}:/data:ro bb sleep 600")
+    time.sleep(LOOK_SECONDS)
+    host.sh(f"docker stop reader; docker stop {service.name}")
+    until(lambda: host.run(f"systemctl is-active {service.name}").returncode, "the run has ended")
+    assert host.sh("docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' reader") == "always\n"
+    service.start(service.container("docker", "--rm"))
 
 
 @pytest.mark.parametrize("options", ["", "-d --restart always"])

@@ -15,6 +15,7 @@ from volstore.run.clients import volume_named_in, without_unsafe_policy
         ("podman run --mount type=volume,source=db,dst=/data image", "db"),
         ("docker run --mount=src=db,dst=/data,volume-driver=volstore image", "db"),
         ("docker run --name db -v /srv/db:/db -v db2:/data -v db.read-only:/old db", ""),
+        ("docker run image tool -v db", ""),
         ("docker exec app tool -v db", ""),
         ("tool run -v db:/data image", ""),
         ("", ""),
@@ -31,6 +32,7 @@ def test_a_client_names_a_volume_only_as_the_source_of_a_mount(command, expected
         "podman container run --restart=on-failure --name=db -v db:/data --restart=no -- image",
         "docker run --restart always --name db -v /srv/db:/data image",
         "docker run -v db:/data image --restart always",
+        "docker run --restart no -v db:/data image",
         "tool run --restart always image",
     ],
 )

@@ -173,9 +173,9 @@ def using(*places: Place, also: Callable[[Container], bool] | None = None) -> li
     return found
 
 
-def has_volume_of(place: Place, container: Running) -> bool:
-    """Return whether a container has mounted the place's volume in any way, such as by the volume's name."""
-    return bool(_own_mounts_of(place, _mounts(container)))
+def can_write(place: Place, container: Running) -> bool:
+    """Return whether a container has a writable mount of the place's volume, for example by the volume's name."""
+    return not all(mount.read_only for mount in _own_mounts_of(place, _mounts(container)))
 
 
 def points_on_host(container: Running, places: Collection[Place]) -> set[str]:
@@ -192,13 +192,16 @@ def _sources(pid: int) -> list[str]:
     OCI configuration can't be read.
 
     The parent of a container's first process is containerd's shim or podman's conmon. The shim works in the directory
-    that has the configuration, and conmon names that directory after -b.
+    that has the configuration, and conmon names that directory after -b. While the container is being created, the
+    runtime stands between the two processes.
     """
     parent = Path("/proc", str(proc_stat.parent_of(Path(f"/proc/{pid}"))))
     # An engine inside a system container means that container's paths.
     if processes.link(f"{parent}/ns/pid") != processes.link("/proc/self/ns/pid"):
         return []
     try:
+        while (parent / "comm").read_bytes().startswith((b"runc", b"crun")):
+            parent = Path("/proc", str(proc_stat.parent_of(parent)))
         words = os.fsdecode((parent / "cmdline").read_bytes()).split("\0")
         if "conmon" in words[0]:
             bundle = Path(words[words.index("-b") + 1])

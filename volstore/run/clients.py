@@ -25,6 +25,7 @@ from volstore.run.engines import Engines, Facts
 
 _SOURCE = re.compile(r"(?:^| )(?:-[ditPq]*v[ =]?|--volume[ =]|--mount[ =](?:\S*,)?(?:src|source)=)([\w.-]+)")
 _NAME = re.compile(r" --name[ =](\S+)")
+_POLICY = re.compile(r" --restart[ =](always|unless-stopped|on-failure)")
 
 
 class _Client(NamedTuple):
@@ -38,9 +39,14 @@ class _Client(NamedTuple):
     had_engine: bool
 
 
+def _before_image(command: Sequence[str]) -> Sequence[str]:
+    """Return the words of a `docker run` or `podman run` before the image, or none for any other command."""
+    return command[: -len(rest)] if command and (rest := images.from_image_on(command)) else ()
+
+
 def volume_named_in(command: Sequence[str], volumes: Collection[str]) -> str:
     """Return the first of the volumes that a `docker run` or `podman run` mounts by its name, or ""."""
-    named = _SOURCE.findall(" ".join(command)) if command and images.named_in(command) else ()
+    named = _SOURCE.findall(" ".join(_before_image(command)))
     return next((name for name in named if name in volumes), "")
 
 
@@ -50,10 +56,9 @@ def without_unsafe_policy(command: Sequence[str], volumes: Collection[str]) -> S
     Without --name, each turn makes a further container, and the engine would bring the earlier ones back beside it.
     A container that names its volume would come back even on a standby, where the service's path is blocked.
     """
-    rest = images.from_image_on(command)
-    before = command[: -len(rest)] if rest else ()
-    options = {word.partition("=")[0] for word in before}
-    if "--restart" not in options or ("--name" in options and not volume_named_in(command, volumes)):
+    before = _before_image(command)
+    options = " ".join(before)
+    if not _POLICY.search(options) or (_NAME.search(options) and not volume_named_in(command, volumes)):
         return command
     end = len(before) - (before[-1] == "--")
     return [*command[:end], "--restart=no", *command[end:]]
@@ -68,7 +73,7 @@ class Clients:
         self._unmatched: dict[int, _Client] = {}
         self._found = found
         self.named_volume = ""
-        """The first volume that a client has named, or ""."""
+        """The first volume that a client's container has got from volstore's driver, or ""."""
         self.may_be_restarted = False
         """Whether `docker restart` would end a client and bring its container back. A client with --rm stays."""
 
@@ -82,7 +87,6 @@ class Clients:
         volume, life = volume_named_in(command, self._volumes), proc_stat.life_of(pid)
         if volume and life is not None and (pid, life.started) not in self._noted:
             self._noted.add((pid, life.started))
-            self.named_volume = self.named_volume or volume
             began = time.time() - (ticks() + 1 - life.started) / os.sysconf("SC_CLK_TCK")
             engine = Path(command[0]).name
             self._unmatched[pid] = _Client(engine, command, volume, began, self._engines.is_there(engine))
@@ -106,11 +110,14 @@ class Clients:
             if made:
                 self._found.append(made.container)
                 self.may_be_restarted |= "--rm" not in client.command
+                # The name may also be that of one of the engine's local volumes.
+                if any(one.get("Driver") == "volstore" and one["Name"] == client.volume for one in made.mounts):
+                    self.named_volume = self.named_volume or client.volume
                 await self._remove_policy(made)
 
     async def _container_of(self, client: _Client, *, has_ended: bool) -> Facts | None:
         image, *arguments = images.from_image_on(client.command)
-        name = _NAME.search(" ".join(client.command[: -len(arguments) - 1]))
+        name = _NAME.search(" ".join(_before_image(client.command)))
         listed = await self._engines.listed(client.engine, "--all", f"--filter=volume={client.volume}")
         for each in await self._engines.inspect(set(listed).difference(self._found)):
             if each.created < client.began or (each.status == "exited" and not has_ended):

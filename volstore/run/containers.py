@@ -47,13 +47,13 @@ def places_of(service: Service, directories: Mapping[str, str]) -> list[Place]:
     return [place for place in _places(service, directories) if service.has_containers or not place.is_shared]
 
 
-def fresh_users(service: Service, directories: Mapping[str, str], since: int) -> list[Running]:
-    """Return the containers that have mounted one of the service's volumes in any way, and have started both lately and
-    after the tick `since`."""
+def fresh_writers(service: Service, directories: Mapping[str, str], since: int) -> list[Running]:
+    """Return the containers that can write to one of the service's volumes, and have started both lately and after
+    the tick `since`."""
     since = max(since, ticks(FRESH_SECONDS))
     fresh = [each for each in containers.every() if each.began >= since]
     places = _places(service, directories) if fresh else []
-    return [each for each in fresh if any(containers.has_volume_of(place, each) for place in places)]
+    return [each for each in fresh if any(containers.can_write(place, each) for place in places)]
 
 
 def _places(service: Service, directories: Mapping[str, str]) -> list[Place]:
@@ -113,6 +113,10 @@ class ServiceContainers:
     def all(self) -> list[Running]:
         """Return the running containers, with those in the turn's cgroup."""
         return compose.running(self._project(), *self.places, known=self.labelled.union(self.of_clients))
+
+    def is_in_path(self, source: str) -> bool:
+        """Return whether the source of a container's mount is one of the service's own paths, or lies in one."""
+        return any(Path(source).is_relative_to(place.directory) for place in self.places if not place.is_shared)
 
     def present_of_clients(self) -> list[Container]:
         """Return the clients' containers that run, or are so new that they may be about to start. A script may start

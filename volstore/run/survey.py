@@ -80,6 +80,27 @@ class Survey:
             with contextlib.suppress(OSError):  # A waiting run stops the container if it comes back.
                 await self._engines.ask(container.engine, "stop", container.id)
 
+    async def stop_latecomers(self) -> None:
+        """Stop the containers that Docker is still starting on the service's paths, for a client that was killed.
+
+        They have no process yet, and would come up beside this turn's container. `docker stop` waits for such a start.
+        Compose makes no second container, and podman's start ends with its client.
+        """
+        asked = "ps", "--no-trunc", "--filter=status=created", "--format={{.ID}},{{.Mounts}}"
+        while self._engines.own == DOCKER and self._service.compose is None:
+            try:
+                rows = [line.split(",") for line in (await self._engines.ask(DOCKER, *asked)).splitlines()]
+            except OSError:  # The command will say what is wrong with Docker.
+                return
+            try:
+                if ids := [id for id, *sources in rows if any(map(self._running.is_in_path, sources))]:
+                    await self._engines.ask(DOCKER, "stop", "-t", "0", *ids)
+            except OSError as error:
+                self._news.say(f"waits until Docker has stopped an earlier container: {error}")
+                await asyncio.sleep(1)
+            else:
+                return
+
     def is_being_changed(self) -> bool:
         """Return whether the owner's `docker compose` is at work on the project."""
         project, health = self._news.project, self._service.health
@@ -113,7 +134,6 @@ class Survey:
     async def look(self, seconds: float = ASK_SECONDS) -> None:
         """Ask the engine now. If it doesn't answer in time, its last answer stays."""
         self._clients.search()
-        self._news.named_volume = self._clients.named_volume
         has_clients = self._clients.has_unmatched or self._running.of_clients
         if not (has_clients or self._news.project or self._running.were_seen or self._engines.own):
             return
@@ -122,6 +142,7 @@ class Survey:
                 for _ in range(_ROUNDS):  # The question fails if a container is removed at that moment.
                     with contextlib.suppress(OSError):
                         await self._clients.match()
+                        self._news.named_volume = self._clients.named_volume
                         self._note(await self._find())
                         await self._tame_policies()
                         return
@@ -228,11 +249,14 @@ class Survey:
         is_parent = any(Path(place.directory).is_relative_to(mount["Source"]) for place in self._running.places)
         return not is_parent and os.path.isdir(mount["Source"])  # noqa: PTH112  # Path.is_dir may raise.
 
+    def _writes_to_path(self, each: Facts) -> bool:
+        return any(mount.get("RW") and self._running.is_in_path(mount.get("Source", "")) for mount in each.mounts)
+
     async def _tame_policies(self) -> None:
         """Change `restart: always` to `unless-stopped`. The only difference is that Docker, when it starts, brings back
         a container of the first kind even if it was stopped, and by then this host may be a standby, or run a later
         container of the service."""
-        known = self._known.values()
+        known = [each for each in self._known.values() if self._news.project or self._writes_to_path(each)]
         if ids := [each.container.id for each in known if each.policy == "always" and each.container.engine == DOCKER]:
             with contextlib.suppress(OSError):  # A container that is just restarting gets it at the next look.
                 await self._engines.ask(DOCKER, "update", "--restart=unless-stopped", *ids)

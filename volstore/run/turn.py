@@ -19,7 +19,7 @@ import contextlib
 import enum
 import math
 import signal
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Coroutine, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -32,11 +32,12 @@ from volstore.linux.workload import Child, Children, ending_of
 from volstore.protocol.control_socket import Line
 from volstore.protocol.service_events import AILING, ENDED, FAILED, MOST_WAYS, RECOVERED, STUCK, WELL
 from volstore.protocol.service_states import STOPPED
+from volstore.run import images
 from volstore.run.agent import Agent
 from volstore.run.checks import AFTER_PAUSE_SECONDS, NOT_PASSED, STALL_SECONDS, HealthCheck, StorageCheck
 from volstore.run.clients import Clients, without_unsafe_policy
 from volstore.run.compose import time_option
-from volstore.run.containers import RESTART_SECONDS, ServiceContainers, fresh_users, places_of, send, ticks
+from volstore.run.containers import RESTART_SECONDS, ServiceContainers, fresh_writers, places_of, send, ticks
 from volstore.run.engines import GRACE_SECONDS, Engines
 from volstore.run.network import Network
 from volstore.run.service import NOT_STARTED, News, Service
@@ -223,7 +224,8 @@ class Turn:
         if not await self._confirm_before_start():
             return self._not_started(self._storage_fault())
         try:
-            await self._learn_project()
+            await self._unless_stopped(self._learn_project())
+            await self._unless_stopped(self._survey.stop_latecomers())
             # A container that runs already was started on the bare directory. Compose would take it for up to date.
             await self._containers.kill()
             async with self._tasks() as tasks:
@@ -251,16 +253,15 @@ class Turn:
 
     async def _learn_project(self) -> None:
         """Tell the node agent of the Compose project before it starts, so that a crash leaves no container behind."""
-        news = self._news
+        if self._news.project is None:
+            with contextlib.suppress(OSError):  # The command will say what is wrong with the file.
+                self._news.note_project((await self._engines.read_project()).project)
+        await self.tell_of_containers()
 
-        async def learn() -> None:
-            if news.project is None:
-                with contextlib.suppress(OSError):  # The command will say what is wrong with the file.
-                    news.note_project((await self._engines.read_project()).project)
-            await self.tell_of_containers()
-
-        async with news.beside(learn()) as learning:
-            await news.until(lambda: learning.done() or self._must_stop())
+    async def _unless_stopped(self, work: Coroutine[object, None, None]) -> None:
+        """Do work that waits for an engine, and give the work up if the service must stop."""
+        async with self._news.beside(work) as working:
+            await self._news.until(lambda: working.done() or self._must_stop())
 
     async def _may_start(self) -> bool:
         """Wait while this host may have been fenced. Returns False if the turn must end instead."""
@@ -414,8 +415,6 @@ class Turn:
         """Wait until the service has ended by itself. An attached `docker compose up` also ends when the owner restarts
         or replaces the containers, and the service then goes on without it."""
         await command.ended.wait()
-        if command.status == 0:
-            self._suspects += fresh_users(self._service, self._directories, self._first_tick)
         if self._clients.has_unmatched:
             await self._survey.look(_LAST_LOOK_SECONDS)
         if self._clients.may_be_restarted:
@@ -430,6 +429,8 @@ class Turn:
             if not self._news.in_maintenance:
                 self._news.say(f"{self._running}; the command has ended, and its containers go on")
             await self._containers.until_ended(self._survey.is_being_changed)
+        elif status == 0 and not (self._containers.were_seen or images.named_in(self._service.command)):
+            self._suspects += fresh_writers(self._service, self._directories, self._first_tick)
 
     def _must_stop(self) -> bool:
         """Return whether the service must be stopped, or must not start.
