@@ -4,6 +4,7 @@ import asyncio
 import json
 import subprocess
 import sys
+import time
 from contextlib import contextmanager
 
 import pytest
@@ -138,8 +139,11 @@ def scripted(node, tree, commit):
 
 def wait_until_measured(node, tree):
     """The node agent has the figures first. The server that the command line asks may get them seconds later."""
-    wait_until(lambda: "Inodes" in node.done(tree, f"mounts {node.socket}"), "the volume is measured", 180)
-    wait_until(lambda: "Measured" in node.done(tree, "volume status live"), "the server has the figures", 180)
+    for word, line in (("Inodes", f"mounts {node.socket}"), ("Measured", "volume status live")):
+        deadline = time.monotonic() + 180
+        while word not in node.done(tree, line):
+            assert time.monotonic() < deadline, f"{line} doesn't show the volume's figures"
+            time.sleep(3)  # Each question starts a command line, which would otherwise keep a core busy.
 
 
 @contextmanager
