@@ -322,14 +322,16 @@ def test_a_container_that_is_just_starting_is_not_stopped_with_the_service(host,
 
 
 @contextlib.contextmanager
-def held_in_runc(host, service, script):
+def held_in_runc(host, service, script, *, in_script=False):
     """Start the README's kind of service. The script runs before the first `runc create`, and must lead to HOLD."""
     runc = host.sh("command -v runc").strip()
     once = f'case " $* " in *" create "*) if rm /run/armed 2>/dev/null; then {script}; fi;; esac'
     host.write("/root/wrapper", f'#!/bin/sh\n{once}\nexec /root/runc "$@"\n', "755")
     host.sh(f"cp -n {runc} /root/runc; mount --bind /root/wrapper {runc}; touch /run/armed")
     try:
-        service.begin(service.container("docker", "--rm").replace("--name ", "-l of="))
+        command = service.container("docker", "--rm").replace("--name ", "-l of=")
+        host.write("/root/start", f"#!/bin/sh\n{command}\n", "755")
+        service.begin("/root/start" if in_script else command)
         until(lambda: host.run("test -e /run/held").returncode == 0, "the container is held")
         yield
     finally:
@@ -343,12 +345,13 @@ def test_a_container_that_is_being_created_ends_with_its_killed_run(host, servic
     service.has_left()
 
 
-def test_a_container_that_docker_starts_late_does_not_run_beside_that_of_the_next_turn(host, service):
-    with held_in_runc(host, service, HOLD):
+@pytest.mark.parametrize("in_script", [False, True])
+def test_a_container_that_docker_starts_late_does_not_run_beside_that_of_the_next_turn(host, service, in_script):
+    with held_in_runc(host, service, HOLD, in_script=in_script):
         service.kill()
         service.has_left()
         host.sh(f"systemctl start {service.name}")
-        until(lambda: host.run("pgrep -f '^docker stop'").stdout or service.ticks(), "the next turn has begun")
+        service.says("waits until Docker has stopped")
         assert service.is_silent()
     until(lambda: host.journal(service.name).count("running:") >= 2, "the command has started again")
     service.writes()

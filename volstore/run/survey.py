@@ -80,27 +80,6 @@ class Survey:
             with contextlib.suppress(OSError):  # A waiting run stops the container if it comes back.
                 await self._engines.ask(container.engine, "stop", container.id)
 
-    async def stop_latecomers(self) -> None:
-        """Stop the containers that Docker is still starting on the service's paths, for a client that was killed.
-
-        They have no process yet, and would come up beside this turn's container. `docker stop` waits for such a start.
-        Compose makes no second container, and podman's start ends with its client.
-        """
-        asked = "ps", "--no-trunc", "--filter=status=created", "--format={{.ID}},{{.Mounts}}"
-        while self._engines.own == DOCKER and self._service.compose is None:
-            try:
-                rows = [line.split(",") for line in (await self._engines.ask(DOCKER, *asked)).splitlines()]
-            except OSError:  # The command will say what is wrong with Docker.
-                return
-            try:
-                if ids := [id for id, *sources in rows if any(map(self._running.is_in_path, sources))]:
-                    await self._engines.ask(DOCKER, "stop", "-t", "0", *ids)
-            except OSError as error:
-                self._news.say(f"waits until Docker has stopped an earlier container: {error}")
-                await asyncio.sleep(1)
-            else:
-                return
-
     def is_being_changed(self) -> bool:
         """Return whether the owner's `docker compose` is at work on the project."""
         project, health = self._news.project, self._service.health

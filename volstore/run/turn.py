@@ -22,6 +22,7 @@ import signal
 from collections.abc import AsyncIterator, Coroutine, Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TypeVar
 
 from volstore.cli_common.output import Failed, complain
 from volstore.common.tasks import Supervisor, wait_for
@@ -32,7 +33,7 @@ from volstore.linux.workload import Child, Children, ending_of
 from volstore.protocol.control_socket import Line
 from volstore.protocol.service_events import AILING, ENDED, FAILED, MOST_WAYS, RECOVERED, STUCK, WELL
 from volstore.protocol.service_states import STOPPED
-from volstore.run import images
+from volstore.run import images, latecomers
 from volstore.run.agent import Agent
 from volstore.run.checks import AFTER_PAUSE_SECONDS, NOT_PASSED, STALL_SECONDS, HealthCheck, StorageCheck
 from volstore.run.clients import Clients, without_unsafe_policy
@@ -43,6 +44,7 @@ from volstore.run.network import Network
 from volstore.run.service import NOT_STARTED, News, Service
 from volstore.run.survey import Survey
 
+T = TypeVar("T")
 CAN_NOT_RUN, NOT_FOUND = 126, 127
 WELL_SECONDS = 60.0
 """Once the service has worked for so many seconds, the registry is told to forget its earlier failures."""
@@ -225,7 +227,9 @@ class Turn:
             return self._not_started(self._storage_fault())
         try:
             await self._unless_stopped(self._learn_project())
-            await self._unless_stopped(self._survey.stop_latecomers())
+            stopping = latecomers.stop(self._service, self._news, self._engines, self._containers)
+            if failure := await self._unless_stopped(stopping):
+                return self._not_started(failure)
             # A container that runs already was started on the bare directory. Compose would take it for up to date.
             await self._containers.kill()
             async with self._tasks() as tasks:
@@ -258,10 +262,11 @@ class Turn:
                 self._news.note_project((await self._engines.read_project()).project)
         await self.tell_of_containers()
 
-    async def _unless_stopped(self, work: Coroutine[object, None, None]) -> None:
-        """Do work that waits for an engine, and give the work up if the service must stop."""
+    async def _unless_stopped(self, work: Coroutine[object, None, T]) -> T | None:
+        """Do work that waits for an engine, and return its result. Returns None if the service must stop first."""
         async with self._news.beside(work) as working:
             await self._news.until(lambda: working.done() or self._must_stop())
+            return working.result() if working.done() else None
 
     async def _may_start(self) -> bool:
         """Wait while this host may have been fenced. Returns False if the turn must end instead."""
