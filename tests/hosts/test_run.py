@@ -23,7 +23,9 @@ while :; do sleep 0.1; done
 
 
 def test_a_container_follows_its_volume(lab):
-    (example,) = [line for line in (CHECKOUT / "docs" / "failover.md").read_text().splitlines() if "podman run" in line]
+    (example,) = [
+        line for line in (CHECKOUT / "docs" / "failover.md").read_text().splitlines() if "-- podman run" in line
+    ]
     lab.start_server()
     a, b = lab.nodes("a", "b")
     lab.register("db1")

@@ -55,7 +55,9 @@ class Service:
 
 
 def test_the_manuals_container_finds_its_data_on_the_second_host(cluster, nodes):
-    (example,) = [line for line in (CHECKOUT / "docs" / "failover.md").read_text().splitlines() if "podman run" in line]
+    (example,) = [
+        line for line in (CHECKOUT / "docs" / "failover.md").read_text().splitlines() if "-- podman run" in line
+    ]
     at_once(*(guest.import_busybox for guest in nodes))
     line = example.replace("db1", "mydb1").removesuffix("mydb")
     service = Service(cluster, "mydb1", nodes, lambda guest: f"{line} busybox sh /data/writer {guest.name} /data")
