@@ -358,6 +358,7 @@ def node_files(directory):
 def hold_and_batch(directory):
     """Store the hold of a Compose project, and the mark of a backup that hasn't ended. Return both."""
     from volstore.linux.compose import Project
+    from volstore.linux.containers import Container
     from volstore.node.backups import batches
     from volstore.node.holds.hold_store import Hold, HoldKey, HoldStore
     from volstore.node.holds.hold_users import Process
@@ -375,6 +376,7 @@ def hold_and_batch(directory):
         addresses=("192.0.2.7/24",),
         has_containers=True,
         project=Project("shop", ("db",), ("v",), "/srv/docker/containers"),
+        containers=(Container("docker", "c" * 64),),
     )
     store = HoldStore(directory / "holds")
     store.load()  # This makes the folder.

@@ -25,7 +25,8 @@ async def services(do):
     await do("set-service-state", namespace="default", id="project", state="stopped")
     await do("forget-service-volume", namespace="default", id="project-log")
     await do("join-queue-v2", **place, boot_id="boot", others=[])
-    await do("report-inventory", **place, inventory={"images": {"app:1": "sha256:1"}, "state": "stopped"})
+    inventory = {"images": {"app:1": "sha256:1"}, "state": "stopped", "named_volume": "project"}
+    await do("report-inventory", **place, inventory=inventory)
 
 
 async def registered_plugins(do):
