@@ -8,6 +8,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.machines.cluster import until
+from tests.machines.lab import at_once
 from tests.machines.machine import Machine
 from tests.machines.pools import FILE
 from tests.machines.replicas import PATH, VOLUME
@@ -66,6 +67,43 @@ def test_a_standby_from_a_disk_image_gets_the_file_that_its_image_lacks(replicas
     replicas.hub(f"volstore volume move {VOLUME} {standby.name}")
     replicas.serves(standby)
     assert replicas.on(standby, f"md5sum <{PATH}/newer") == written
+
+
+@pytest.mark.parametrize("role", ["standby", "holder"])
+def test_the_manuals_steps_keep_the_newer_file_when_an_image_could_pass_for_current(replicas, role):
+    """No server runs between the image and the power cut, so no recorded mark shows the image's age."""
+
+    def is_accepted(command):
+        return replicas.cluster.run(command).returncode == 0
+
+    image = replicas.lab.work / replicas.new_name("image")
+    holder, standby = replicas.settle()
+    restored, other = (holder, standby) if role == "holder" else (standby, holder)
+    replicas.cluster.kill_server()
+    other.pause(True)  # A running host would drop its link to the host that is paused for the image.
+    restored.save_disks(image)
+    at_once(restored.wake, other.wake)
+    written = replicas.on(holder, f"head -c 8M /dev/urandom | tee {PATH}/newer | md5sum; sync -f {PATH}")
+    replicas.writes(holder)
+    other.pause(True)
+    restored.load_disks(image)
+    shutil.rmtree(image)
+    replicas.cluster.start_server()
+    if role == "holder":
+        other.boot()  # Both hosts lose power, because the image couldn't pass for current after a takeover.
+    else:
+        other.wake()
+
+    replicas.until(lambda: replicas.is_down(restored), f"{restored.name} is down")
+    replicas.hub(f"volstore node fence {restored.name}")
+    using = f"volstore volume copy use {VOLUME} {other.name} --accept-loss"
+    replicas.until(lambda: is_accepted(using), f"{other.name} has started its copy, and that copy is chosen")
+    replicas.serves(other)
+    restored.boot()
+    replicas.until(lambda: is_accepted(f"volstore node fence --off {restored.name}"), "the fence ends after the boot")
+
+    replicas.compare_copies()
+    assert replicas.on(other, f"dd if={PATH}/newer bs=1M iflag=direct status=none | md5sum") == written
 
 
 def test_a_holder_that_reads_a_bad_sector_hands_over_and_health_has_the_cure(replicas):
