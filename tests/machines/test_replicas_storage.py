@@ -178,12 +178,14 @@ def test_the_only_whole_copy_serves_with_a_bad_sector_until_a_person_gives_that_
 def test_a_link_that_passes_only_small_packets_is_left_alone_between_the_tries(replicas):
     holder, standby = replicas.settle()
     run = replicas.writes(holder)
-    replicas.link_between(up=False)
-    replicas.goes_on_alone(holder)
-    write_marked_file(replicas, holder)
     try:
+        # A TCP connection that was begun with the old MTU keeps its small packets. So the MTU changes before DRBD
+        # begins to reconnect.
         for host in (holder, standby):
             replicas.on(host, "ip link set eth0 mtu 9000 gso_max_segs 1")  # The bridge passes unsplit packets.
+        replicas.link_between(up=False)
+        replicas.goes_on_alone(holder)
+        write_marked_file(replicas, holder)
         replicas.link_between(up=True)
         (restart,) = cures(replicas, "has failed to catch up several times, because .*the link between")
         replicas.until(lambda: replicas.drbd(holder).connection == "StandAlone", "the holder stays disconnected")
