@@ -22,6 +22,7 @@ RELEASED_LEVELS = {
     "cc3796d3": 9,
     "91cd7c68": 10,
     "9c88811d": 11,
+    "3325e9e6": 12,
 }
 """The commit and the feature level of each release, oldest first."""
 FIRST_RELEASE, *_, LAST_RELEASE = RELEASED_LEVELS
