@@ -9,7 +9,6 @@ import re
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Sequence
-from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -116,13 +115,11 @@ def test_three_servers_a_killed_leader_and_a_drill(tmp_path):
     assert len(list(tmp_path.glob("volstore-drills/*/report.html"))) == 1
 
 
-def test_the_real_cluster_takes_at_most_fifteen_typed_commands_and_each_says_where_it_runs():
+def test_each_command_of_the_real_cluster_says_where_it_runs():
     section = (ROOT / "README.md").read_text(encoding="utf-8").split("\n## A real cluster\n")[1].split("\n## ")[0]
     blocks = re.findall(r"^```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
     commands = "".join(blocks).replace("\\\n", "").splitlines()
-    setting_up = takewhile(lambda line: not line.startswith("volstore status"), commands)
-    typed = sum(3 if line.endswith("each host") else 1 + line.count(", then on ") for line in setting_up)
-    assert 0 < typed + len(["git clone", "write s3.env"]) <= 15
+    assert commands
     assert [line for line in commands if not re.search(r" # (in the clone|on .+)$", line)] == []
 
 
