@@ -33,7 +33,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: backup
-              image: volstore:0.5.0
+              image: volstore:0.6.0
               command: [/bin/sh, -ec]
               args:
                 - |

@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-LEVEL = 12
+LEVEL = 13
 """The level of this build. It is open until a release has it, and only an open level can get new commands and rules."""
 
 FLOOR = 8
