@@ -21,7 +21,7 @@ from pathlib import Path
 from select import POLLIN, poll
 
 from tests.fork_parents import MOST
-from volstore.linux.children import pidfd_open
+from volstore.linux.process.children import pidfd_open
 
 
 @dataclass(frozen=True)

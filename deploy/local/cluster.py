@@ -28,7 +28,7 @@ import secured
 from volstore.cli.nodes.heartbeats import Heartbeats
 from volstore.client import ClientError, Connection, SyncClient
 from volstore.common.text import host_and_port
-from volstore.linux import mountinfo
+from volstore.linux.mounts import mountinfo
 from volstore.server.config.config import SETUP_RAFT_MULTIPLIER
 from volstore.server.sample import sample_report
 

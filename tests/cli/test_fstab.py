@@ -8,7 +8,7 @@ import pytest
 
 from volstore.cli import main
 from volstore.cli.attachments.fstab import read_options
-from volstore.linux.mount_points import written_options
+from volstore.linux.mounts.mount_points import written_options
 
 
 def test_options_are_volstores_the_paths_or_for_others() -> None:

@@ -18,6 +18,7 @@ from volstore.core.facts.commands import RegisterWithFacts, SetFacts
 from volstore.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, RestoreVolume, RevertVolume
 from volstore.core.legacy.commands import PutNode
 from volstore.core.legacy.fall_backs import DeleteVolumeV1
+from volstore.core.lifecycle.actions.first_use import CreateAtFirstUse
 from volstore.core.lifecycle.commands import (
     CreateVolumes,
     DeleteSnapshot,
@@ -29,7 +30,6 @@ from volstore.core.lifecycle.commands import (
     TakeSnapshots,
     WantedSnapshot,
 )
-from volstore.core.lifecycle.first_use import CreateAtFirstUse
 from volstore.core.namespaces.commands import PutNamespace
 from volstore.core.schedules.commands import SetSchedule
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes

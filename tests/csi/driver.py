@@ -22,7 +22,8 @@ from typing import Any
 import msgspec
 
 from volstore.csi.serving import Answer, Refusal, serve
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
 from volstore.plugins.dir.plugin import DirPlugin
 
 SECRET = "correct horse battery staple"

@@ -23,8 +23,9 @@ from tests.forked import Forked, Program
 from tests.process.agents import Agent, agents
 from volstore.cli.attachments import node_agent
 from volstore.client import ClientError, Connection, SyncClient
-from volstore.linux import mountinfo, syscalls
-from volstore.linux.mountinfo import MountTable
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
+from volstore.linux.mounts.mountinfo import MountTable
 from volstore.node.reconcile.paths import Paths, VolumeKey
 
 Process = Forked | subprocess.Popen[bytes]

@@ -14,8 +14,8 @@ from tests import chance
 from tests.csi.fleet import Fleet, Host
 from tests.csi.world import PLUGIN, loops_below
 from tests.forked import Program
-from volstore.linux import mountinfo
-from volstore.linux.mountinfo import MountTable
+from volstore.linux.mounts import mountinfo
+from volstore.linux.mounts.mountinfo import MountTable
 from volstore.node.reconcile.paths import VolumeKey
 
 _BOOT = """

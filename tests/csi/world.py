@@ -22,7 +22,8 @@ from tests import forked
 from tests.csi.agent_process import AgentSettings
 from tests.csi.driver import Fault, Settings, alone_with, write_whole
 from tests.forked import Forked, Program
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.protocol.reports import HostReport
 from volstore.protocol.work import Attachment, Claim, Operation, Revoked, Work

@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 from volstore.csi.serving import serve
-from volstore.linux import mountinfo
+from volstore.linux.mounts import mountinfo
 from volstore.plugins.dir.plugin import DirPlugin
 
 

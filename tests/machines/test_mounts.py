@@ -10,7 +10,7 @@ _SHARE += "guest ok = yes\nforce user = root\n"
 # The node agent's probe, by itself: none of volstore's own plugins mounts a whole LUN.
 _PROBE = """
 import asyncio
-from volstore.linux import mountinfo
+from volstore.linux.mounts import mountinfo
 from volstore.node.host import probes
 print(*(fault.text for fault in asyncio.run(probes.faults(mountinfo.read(), ["/mnt/ext4"], [])).values()))
 """

@@ -73,7 +73,7 @@ def test_one_write_on_another_host_is_noticed_despite_the_cache_of_attributes(cl
     # The node keeps the file open, so that its attributes stay cached. It watches as the plugin does around a copy.
     script = f"""
 import os, pathlib, threading, time
-from volstore.linux.changes import Watch
+from volstore.linux.filesystem.changes import Watch
 top = pathlib.Path("/run/volstore-exports/small/{disk}")
 watch, file = Watch(str(top), top.parent, threading.Event()), open(top / "file")
 before = watch.survey()

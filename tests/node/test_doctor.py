@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from volstore.linux import mountinfo
+from volstore.linux.mounts import mountinfo
 from volstore.node import doctor
 from volstore.node.doctor import OK, PROBLEM, WARNING
 

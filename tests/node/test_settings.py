@@ -13,7 +13,8 @@ import pytest
 
 from tests.csi.world import needs_root, until
 from volstore.common.settings import ConfigError
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
 from volstore.node.settings import load
 
 

@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from volstore.linux.mountinfo import MountTable
+from volstore.linux.mounts.mountinfo import MountTable
 from volstore.node.host.state_dir import StateDirOwner, WrongStateDir, check
 from volstore.node.reconcile.record import Record
 from volstore.node.reconcile.record_store import RecordStore, RecordStoreError

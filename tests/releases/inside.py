@@ -315,12 +315,11 @@ def replayed(machine, history):
 
 def node_files(directory):
     """Write a node agent's state directory, and print what is in it."""
-    from volstore.linux.mountinfo import MountTable
     from volstore.node.host.state_dir import StateDirOwner, check, load_identity
     from volstore.node.reconcile.record import Progress, Record, Target
     from volstore.node.reconcile.record_store import RecordStore
 
-    check(Path(directory), StateDirOwner(machine="m", base_dir="/base"), MountTable([]))
+    check(Path(directory), StateDirOwner(machine="m", base_dir="/base"), module_of("MountTable").MountTable([]))
     identity = load_identity(Path(directory))
     unsure = Progress(phase="undoing", doubt=True, unanswered=True, clean=1, force=True, owed=True)
     target = Target(
@@ -357,8 +356,6 @@ def node_files(directory):
 
 def hold_and_batch(directory):
     """Store the hold of a Compose project, and the mark of a backup that hasn't ended. Return both."""
-    from volstore.linux.compose import Project
-    from volstore.linux.containers import Container
     from volstore.node.backups import batches
     from volstore.node.holds.hold_store import Hold, HoldKey, HoldStore
     from volstore.node.holds.hold_users import Process
@@ -375,8 +372,8 @@ def hold_and_batch(directory):
         cgroup="/system.slice/volstore-run-v.service",
         addresses=("192.0.2.7/24",),
         has_containers=True,
-        project=Project("shop", ("db",), ("v",), "/srv/docker/containers"),
-        containers=(Container("docker", "c" * 64),),
+        project=module_of("Project").Project("shop", ("db",), ("v",), "/srv/docker/containers"),
+        containers=(module_of("Container").Container("docker", "c" * 64),),
     )
     store = HoldStore(directory / "holds")
     store.load()  # This makes the folder.

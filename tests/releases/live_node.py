@@ -12,7 +12,8 @@ from tempfile import TemporaryDirectory
 
 from tests.csi.world import until
 from tests.releases import trees
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
 
 VOLUME = """
 type = "csi"

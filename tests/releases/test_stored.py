@@ -13,7 +13,7 @@ from tests.releases.site import running
 from volstore.cli_common import contexts
 from volstore.core.codec import decode, encode
 from volstore.core.fsm import Fsm
-from volstore.linux.mountinfo import MountTable
+from volstore.linux.mounts.mountinfo import MountTable
 from volstore.node.backups import batches
 from volstore.node.holds.hold_store import HoldStore
 from volstore.node.host import state_dir as place

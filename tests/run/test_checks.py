@@ -9,7 +9,7 @@ import pytest
 
 from tests.csi.world import needs_root
 from tests.waiting import eventually
-from volstore.linux.workload import Children
+from volstore.linux.process.workload import Children
 from volstore.run import checks
 
 pytestmark = [needs_root, pytest.mark.slow]

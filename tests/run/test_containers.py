@@ -2,7 +2,7 @@
 
 import pytest
 
-from volstore.linux import containers
+from volstore.linux.engines import containers
 from volstore.run import containers as of_service
 
 OLD, NEW = (100, 7), (200, 8)

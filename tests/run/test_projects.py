@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from volstore.linux import containers
-from volstore.linux.compose import ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL, Project, keep_down
+from volstore.linux.engines import containers
+from volstore.linux.engines.compose import ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL, Project, keep_down
 from volstore.run import compose, images, plans
 
 

@@ -13,7 +13,7 @@ from tests.csi.world import needs_root, until
 from tests.node.frontends.helpers import run_hold
 from tests.node.host.helpers import frozen, write_note
 from tests.run.runs import Service, pair, resumed_without_servers, service  # noqa: F401  # fixtures
-from volstore.linux import proc_stat
+from volstore.linux.process import proc_stat
 from volstore.node import doctor
 from volstore.protocol.replica_notes import CLOSED, directory_of
 

@@ -10,7 +10,8 @@ import pytest
 
 from tests.csi.world import needs_root, until
 from tests.process.sites import a_site, left_on, remove, restart
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
 from volstore.setup.services import Processes
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]

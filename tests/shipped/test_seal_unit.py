@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from volstore.linux.mount_points import UNIT_DIRECTORIES
+from volstore.linux.mounts.mount_points import UNIT_DIRECTORIES
 from volstore.node.holds.hold_store import RUN, Hold, HoldKey, HoldStore
 from volstore.node.settings import TABLE
 

@@ -23,8 +23,8 @@ from volstore.core.claims.reasons import is_on_a_dead_host
 from volstore.core.history.changes import BINNED, DELETED
 from volstore.core.history.reading import end_of
 from volstore.core.kept.keeping import is_former_tenants
-from volstore.core.lifecycle.first_use import CreateAtFirstUse
-from volstore.core.lifecycle.lives import may_write
+from volstore.core.lifecycle.actions.first_use import CreateAtFirstUse
+from volstore.core.lifecycle.disks.lives import may_write
 from volstore.core.refused.commands import MOST_USES, ReportRefusedUses, changes_nothing
 from volstore.core.refused.rows import RefusedUse
 from volstore.core.rules import operations_in

@@ -7,7 +7,7 @@ from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.events import LeaderNoted
 from volstore.core.history.changes import REQUEST
 from volstore.core.kept import bin
-from volstore.core.lifecycle import outcomes
+from volstore.core.lifecycle.queue import outcomes
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store.logtime import FORGOTTEN_BY_A_MOVE, MAX_STEP

@@ -34,9 +34,9 @@ import volstore.core.kept.commands
 import volstore.core.kept.making_room
 import volstore.core.legacy.commands
 import volstore.core.legacy.fall_backs
+import volstore.core.lifecycle.actions.first_use
 import volstore.core.lifecycle.commands
-import volstore.core.lifecycle.first_use
-import volstore.core.lifecycle.jobs
+import volstore.core.lifecycle.queue.jobs
 import volstore.core.namespaces.commands
 import volstore.core.nodes.commands
 import volstore.core.nodes.plugin_commands

@@ -18,7 +18,7 @@ from volstore.core.events import Event
 from volstore.core.group_locks import granting
 from volstore.core.history import failures
 from volstore.core.kept import bin, keeping, older_disks
-from volstore.core.lifecycle import owners
+from volstore.core.lifecycle.disks import owners
 from volstore.core.nodes.commands import end_drains
 from volstore.core.replicas import following as replicas
 from volstore.core.replicas import hand_over

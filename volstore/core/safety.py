@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from volstore.core.failover import brakes
 from volstore.core.failover.problems import would_be_fenced
-from volstore.core.lifecycle.lives import main_name
+from volstore.core.lifecycle.disks.lives import main_name
 from volstore.core.replicas.condition import CURRENT, conditions
 from volstore.core.standbys import inventories, queue
 from volstore.core.standbys.problems import all_volumes, manual_volume

@@ -27,8 +27,8 @@ from volstore.common.text import shortened
 from volstore.csi import messages
 from volstore.csi.codes import NOT_SENT
 from volstore.csi.messages import Message, WireError
-from volstore.linux.children import pidfd_open
-from volstore.linux.proc_stat import life_of
+from volstore.linux.process.children import pidfd_open
+from volstore.linux.process.proc_stat import life_of
 
 LONGEST_TEXT = 4096
 """The most characters kept of a driver's message."""

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
 
 
 def remove_target(target: Path) -> None:

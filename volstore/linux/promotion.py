@@ -5,6 +5,7 @@ setting `promote_secondaries` is on, Linux removes all secondary addresses toget
 
 `ip` can't change that setting, and /proc/sys is read-only in containers and in hardened units. So this program uses
 netlink, which needs no more rights than the removal of an address. Run it as `python -m volstore.linux.promotion eth0`.
+That name must stay, because a `volstore run` that was started before an upgrade still calls this program by it.
 """
 
 from __future__ import annotations

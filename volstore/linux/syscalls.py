@@ -12,7 +12,7 @@ import struct
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from volstore.linux.mountinfo import Mount
+from volstore.linux.mounts.mountinfo import Mount
 
 _MS_RDONLY: Final = 1
 _MS_REMOUNT: Final = 32

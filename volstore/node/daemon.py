@@ -25,8 +25,10 @@ import structlog
 from volstore.common.descriptors import raise_descriptor_limit
 from volstore.common.libraries import UnfitLibrary, check_node_agent
 from volstore.csi.sockets import make_room
-from volstore.linux import mountinfo, pause_notes, syscalls, systemd
-from volstore.linux.children import pidfd_open
+from volstore.linux import syscalls, systemd
+from volstore.linux.mounts import mountinfo
+from volstore.linux.process import pause_notes
+from volstore.linux.process.children import pidfd_open
 from volstore.node import lifeline
 from volstore.node.backups.jobs import BackupJobs
 from volstore.node.backups.program import ResticWatch

@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from volstore.common.text_files import Unreadable, parse_toml, read_text
-from volstore.linux import mountinfo
-from volstore.linux.mountinfo import MountTable
+from volstore.linux.mounts import mountinfo
+from volstore.linux.mounts.mountinfo import MountTable
 from volstore.node.backups import program
 from volstore.node.replicas.notes import Notes
 from volstore.protocol import replica_notes

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import structlog
 
-from volstore.linux import children
+from volstore.linux.process import children
 from volstore.node.lifeline import ANSWER_SECONDS, TELLING_SECONDS, Way, tell
 from volstore.node.registry import NotKnown, Refused, Registry
 from volstore.node.work import RegistryUnavailable

@@ -22,7 +22,7 @@ import structlog
 from volstore.client import segment
 from volstore.common.private_files import replace_private
 from volstore.common.tasks import wait_for
-from volstore.linux.lock_files import remove_if_free
+from volstore.linux.filesystem.lock_files import remove_if_free
 from volstore.node.frontends.claiming import RequestFailed, Update
 from volstore.node.registry import Refused
 from volstore.node.work import RegistryUnavailable

@@ -27,7 +27,7 @@ import structlog
 
 from volstore.client import segment
 from volstore.common.private_files import replace_private
-from volstore.linux import children
+from volstore.linux.process import children
 from volstore.node.host.state_dir import Identity
 from volstore.node.registry import Refused, Registry
 from volstore.node.settings import NodeSettings

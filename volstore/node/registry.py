@@ -25,7 +25,7 @@ from volstore.client.exchange import CONNECTING, Request, request_of
 from volstore.client.members import Members
 from volstore.client.over_aiohttp import OverAiohttp
 from volstore.common.text_files import Unreadable, parse_token, read_text
-from volstore.linux.children import TookTooLong, ask_child
+from volstore.linux.process.children import TookTooLong, ask_child
 from volstore.node.host.state_dir import Identity
 from volstore.node.work import PollAgain, RegistryUnavailable
 from volstore.protocol.refusals import OPERATION_RUNS

@@ -26,7 +26,7 @@ REACHES, CUT_OFF = "reaches", "cut-off"
 
 ALL = (FAILED, ENDED, PASSED, WELL, KEPT, BLOCKED, AILING, STUCK, RECOVERED, REACHES, CUT_OFF)
 MOST_WAYS = 16
-"""A report names at most so many ways to the storage (see linux/storage_ways.py)."""
+"""A report names at most so many ways to the storage (see linux/mounts/storage_ways.py)."""
 MOST_VOLUMES = 32
 """A service may have at most so many volumes."""
 

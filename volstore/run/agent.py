@@ -13,7 +13,7 @@ from collections.abc import AsyncGenerator, Callable
 from pathlib import Path
 
 from volstore.cli_common.output import Failed
-from volstore.linux import pause_notes
+from volstore.linux.process import pause_notes
 from volstore.protocol import control_socket
 from volstore.protocol.control_socket import Line
 

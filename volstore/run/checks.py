@@ -19,10 +19,10 @@ from pathlib import Path
 
 from volstore.common.tasks import wait_for
 from volstore.common.text import shortened
-from volstore.linux import mountinfo
-from volstore.linux.storage_ways import ways_to
-from volstore.linux.workload import Account, Child, Children, ending_of, memory_file, text_in
-from volstore.linux.write_check import DEAD, write_a_block
+from volstore.linux.mounts import mountinfo
+from volstore.linux.mounts.storage_ways import ways_to
+from volstore.linux.mounts.write_check import DEAD, write_a_block
+from volstore.linux.process.workload import Account, Child, Children, ending_of, memory_file, text_in
 
 STORAGE_INTERVAL = 3.0
 """The pause between two checks of the storage, in seconds."""
@@ -60,8 +60,8 @@ class StorageCheck:
         self._directory = directory
         self._mount = mountinfo.read().holding(directory)
         self.ways = ways_to(directory)
-        """The servers and disks behind the volume (linux/storage_ways.py). They are read while the storage still works,
-        because a lost disk may vanish from sysfs."""
+        """The servers and disks behind the volume (linux/mounts/storage_ways.py). They are read while the storage
+        still works, because a lost disk may vanish from sysfs."""
         self._seconds = seconds
         self._changed = changed
         self._is_held_back = is_held_back

@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from volstore.cli_common.output import complain
-from volstore.linux import cgroups, proc_stat
-from volstore.linux.containers import DOCKER, Container
+from volstore.linux.engines.containers import DOCKER, Container
+from volstore.linux.process import cgroups, proc_stat
 from volstore.run import images
 from volstore.run.containers import ticks
 from volstore.run.engines import Engines, Facts

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from volstore.linux import proc_stat, processes
+from volstore.linux.process import proc_stat, processes
 
 _TAKE_A_VALUE = frozenset(
     (

@@ -15,10 +15,12 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 
 from volstore.cli_common.output import complain
-from volstore.linux import compose, containers, mountinfo, proc_stat, processes
-from volstore.linux.compose import Project
-from volstore.linux.containers import Container, Place, Running
-from volstore.linux.workload import Child
+from volstore.linux.engines import compose, containers
+from volstore.linux.engines.compose import Project
+from volstore.linux.engines.containers import Container, Place, Running
+from volstore.linux.mounts import mountinfo
+from volstore.linux.process import proc_stat, processes
+from volstore.linux.process.workload import Child
 from volstore.run.engines import GRACE_SECONDS
 from volstore.run.service import Service
 

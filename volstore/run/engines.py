@@ -14,10 +14,10 @@ from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from volstore.linux import containers
-from volstore.linux.compose import ONE_OFF_LABEL, PROJECT_LABEL, Project
-from volstore.linux.containers import DOCKER, PODMAN, Container
-from volstore.linux.workload import Children
+from volstore.linux.engines import containers
+from volstore.linux.engines.compose import ONE_OFF_LABEL, PROJECT_LABEL, Project
+from volstore.linux.engines.containers import DOCKER, PODMAN, Container
+from volstore.linux.process.workload import Children
 from volstore.run.plans import Plan, plan_of
 from volstore.run.service import Service
 

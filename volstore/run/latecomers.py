@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
-from volstore.linux.containers import DOCKER
+from volstore.linux.engines.containers import DOCKER
 from volstore.run import images
 from volstore.run.containers import ServiceContainers
 from volstore.run.engines import Engines

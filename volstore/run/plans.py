@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from volstore.linux.compose import Project
+from volstore.linux.engines.compose import Project
 from volstore.protocol.work import MOST_IMAGES
 
 

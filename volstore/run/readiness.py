@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from volstore.cli_common.output import complain
-from volstore.linux import containers
+from volstore.linux.engines import containers
 from volstore.run import images
 from volstore.run.engines import Engines
 from volstore.run.service import News, Service

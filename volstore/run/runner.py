@@ -15,8 +15,9 @@ import uuid
 from pathlib import Path
 
 from volstore.cli_common.output import Failed, complain
-from volstore.linux import cgroups, systemd
-from volstore.linux.workload import Children
+from volstore.linux import systemd
+from volstore.linux.process import cgroups
+from volstore.linux.process.workload import Children
 from volstore.protocol.control_socket import Line
 from volstore.protocol.service_events import FAILED
 from volstore.run.agent import Agent

@@ -18,8 +18,8 @@ from typing import Any, TypeVar
 from volstore.cli_common.output import complain
 from volstore.linux import systemd
 from volstore.linux.addresses import Address
-from volstore.linux.compose import Project
-from volstore.linux.workload import Account
+from volstore.linux.engines.compose import Project
+from volstore.linux.process.workload import Account
 from volstore.protocol.control_socket import Line
 from volstore.protocol.service_states import MAINTENANCE, RUNNING
 from volstore.run.checks import Health

@@ -15,9 +15,9 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from volstore.linux import containers
-from volstore.linux.compose import PROJECT_LABEL, SERVICE_LABEL, Project
-from volstore.linux.containers import DOCKER, Container
+from volstore.linux.engines import containers
+from volstore.linux.engines.compose import PROJECT_LABEL, SERVICE_LABEL, Project
+from volstore.linux.engines.containers import DOCKER, Container
 from volstore.run import compose
 from volstore.run.clients import Clients
 from volstore.run.containers import FRESH_SECONDS, ServiceContainers, ticks

@@ -26,10 +26,11 @@ from typing import TypeVar
 
 from volstore.cli_common.output import Failed, complain
 from volstore.common.tasks import Supervisor, wait_for
-from volstore.linux import addresses, cgroups, systemd
-from volstore.linux.containers import Running
-from volstore.linux.storage_ways import ways_to
-from volstore.linux.workload import Child, Children, ending_of
+from volstore.linux import addresses, systemd
+from volstore.linux.engines.containers import Running
+from volstore.linux.mounts.storage_ways import ways_to
+from volstore.linux.process import cgroups
+from volstore.linux.process.workload import Child, Children, ending_of
 from volstore.protocol.control_socket import Line
 from volstore.protocol.service_events import AILING, ENDED, FAILED, MOST_WAYS, RECOVERED, STUCK, WELL
 from volstore.protocol.service_states import STOPPED

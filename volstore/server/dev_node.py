@@ -17,7 +17,8 @@ from volstore.core.volumes.commands import RegisterVolumes
 from volstore.core.volumes.rows import Volume
 from volstore.http.server.registry import Registry
 from volstore.http.watch.waiters import RowTopic
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
 from volstore.node.reconcile.paths import BASE
 from volstore.node.settings import DEFAULT_SOCKET
 

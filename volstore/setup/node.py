@@ -21,7 +21,7 @@ from volstore.common.settings import ConfigError
 from volstore.common.text_files import Unreadable, parse_toml, read_text
 from volstore.csi.codes import NOT_SENT
 from volstore.formats.toml import toml
-from volstore.linux import mountinfo
+from volstore.linux.mounts import mountinfo
 from volstore.node.host import state_dir
 from volstore.node.host.state_dir import IdentityError, StateDirOwner, WrongStateDir
 from volstore.node.settings import NodeSettings, load

@@ -21,7 +21,8 @@ from volstore.cli_common.output import Failed, complain, echo
 from volstore.common import paths
 from volstore.common.settings import ConfigError
 from volstore.common.text_files import read_text
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
 from volstore.node import settings as node_settings
 from volstore.node.host import state_dir
 from volstore.setup.handover import BACKUP_KEYS, DATA_KEYS, REVOKED

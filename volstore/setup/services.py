@@ -27,7 +27,7 @@ from typing import Protocol
 from volstore import shipped
 from volstore.cli_common.output import Failed, complain, echo
 from volstore.common.private_files import replace_private
-from volstore.linux.proc_stat import life_of, parse_life
+from volstore.linux.process.proc_stat import life_of, parse_life
 from volstore.setup.machine import Machine
 
 USER = "volstore"

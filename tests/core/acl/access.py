@@ -103,6 +103,7 @@ from volstore.core.legacy.fall_backs import (
     RestoreForeignBackup,
     UpdateDrainV1,
 )
+from volstore.core.lifecycle.actions.first_use import CreateAtFirstUse
 from volstore.core.lifecycle.commands import (
     AnswerQuestion,
     AskPlugins,
@@ -121,8 +122,7 @@ from volstore.core.lifecycle.commands import (
     TakeSnapshots,
     WantedSnapshot,
 )
-from volstore.core.lifecycle.first_use import CreateAtFirstUse
-from volstore.core.lifecycle.jobs import ReportProgress
+from volstore.core.lifecycle.queue.jobs import ReportProgress
 from volstore.core.lifecycle.rows import NewDisk, Question
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import (

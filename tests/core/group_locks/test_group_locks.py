@@ -13,8 +13,8 @@ from volstore.core.attachments.commands import FenceNode
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.core.group_locks.commands import MOST_ON_NODE, DrawTicket, ReturnTicket
 from volstore.core.group_locks.problems import LOCK_STUCK, obstacle
-from volstore.core.lifecycle import operations
 from volstore.core.lifecycle.commands import CancelVolumeOperation
+from volstore.core.lifecycle.queue import operations
 from volstore.core.lifecycle.rows import DELETE, DELETE_VOLUME, VolumeOperation
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.volumes.rows import Topology

@@ -9,7 +9,6 @@ from volstore.api.volumes.snapshot_survival import snapshots_survive
 from volstore.core.classes.commands import PutGuardedClass
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.kept.commands import RevertVolume
-from volstore.core.lifecycle import names
 from volstore.core.lifecycle.commands import (
     CancelVolumeOperation,
     CreateVolumes,
@@ -18,6 +17,7 @@ from volstore.core.lifecycle.commands import (
     TakeSnapshots,
     WantedSnapshot,
 )
+from volstore.core.lifecycle.disks import names
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.volumes.rows import Volume
 

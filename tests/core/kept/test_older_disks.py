@@ -6,8 +6,8 @@ from tests.core.kept.conftest import Site
 from tests.core.lifecycle.fleet import wanted
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.kept.commands import ForgetKept, RestoreVolume
+from volstore.core.lifecycle.actions.first_use import CreateAtFirstUse
 from volstore.core.lifecycle.commands import DeleteVolume, ExpandVolume
-from volstore.core.lifecycle.first_use import CreateAtFirstUse
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 
 DB = "default", "db"

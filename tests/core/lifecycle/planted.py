@@ -18,8 +18,10 @@ from volstore.core.backups import pause
 from volstore.core.belongings import remove_volume
 from volstore.core.kept import after_restore, bin, making_room, safeguards, taken_names
 from volstore.core.legacy.fall_backs import RestoreBackupV2
-from volstore.core.lifecycle import creating, deleting, lives, names, operations, outcomes, parameters, placement, sizes
-from volstore.core.lifecycle.kinds import KINDS
+from volstore.core.lifecycle.actions import creating, deleting
+from volstore.core.lifecycle.disks import lives, names, parameters, sizes
+from volstore.core.lifecycle.queue import operations, outcomes, placement
+from volstore.core.lifecycle.queue.kinds import KINDS
 from volstore.core.lifecycle.rows import SNAPSHOT
 from volstore.core.schedules import running
 from volstore.core.volumes import commands as volumes

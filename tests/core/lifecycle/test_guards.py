@@ -11,7 +11,7 @@ from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.classes.commands import PutGuardedClass
 from volstore.core.classes.rows import GuardedClass
-from volstore.core.lifecycle import expanding
+from volstore.core.lifecycle.actions import expanding
 from volstore.core.lifecycle.commands import (
     CancelVolumeOperation,
     CreateVolumes,

@@ -6,9 +6,10 @@ from tests.core.lifecycle.fleet import Fleet
 from volstore.api.lifecycle.operations import named_view
 from volstore.api.lifecycle.work import assigned, result_of
 from volstore.core.legacy.commands import BeginJob
-from volstore.core.lifecycle import operations, problems
+from volstore.core.lifecycle import problems
 from volstore.core.lifecycle.commands import CancelVolumeOperation, DeleteVolume, ExpandVolume, RenewLease, ReportCall
-from volstore.core.lifecycle.kinds import KINDS, JobKind, NodeChoice
+from volstore.core.lifecycle.queue import operations
+from volstore.core.lifecycle.queue.kinds import KINDS, JobKind, NodeChoice
 from volstore.core.lifecycle.rows import DONE, JobOperation
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.volume_backups import jobs

@@ -14,7 +14,7 @@ from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.core.classes.commands import PutClass
 from volstore.core.classes.rows import VolumeClass
 from volstore.core.legacy.fall_backs import DeleteVolumeV1, RestoreBackupV2
-from volstore.core.lifecycle import expanding, operations, outcomes
+from volstore.core.lifecycle.actions import expanding
 from volstore.core.lifecycle.commands import (
     CancelVolumeOperation,
     CreateVolumes,
@@ -27,6 +27,7 @@ from volstore.core.lifecycle.commands import (
     TakeSnapshots,
     WantedSnapshot,
 )
+from volstore.core.lifecycle.queue import operations, outcomes
 from volstore.core.lifecycle.rows import Root
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import SetNodeStatus

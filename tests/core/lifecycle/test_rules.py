@@ -16,8 +16,7 @@ from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.commands import quota_refusal
 from volstore.core.facts.commands import SetFacts
 from volstore.core.kept.commands import DeleteKept
-from volstore.core.lifecycle import lives
-from volstore.core.lifecycle.clean_ups import MOST_LEAKED_SNAPSHOTS
+from volstore.core.lifecycle.actions.clean_ups import MOST_LEAKED_SNAPSHOTS
 from volstore.core.lifecycle.commands import (
     CancelVolumeOperation,
     CreateVolumes,
@@ -28,6 +27,7 @@ from volstore.core.lifecycle.commands import (
     TakeSnapshots,
     WantedSnapshot,
 )
+from volstore.core.lifecycle.disks import lives
 from volstore.core.nodes.commands import DeleteNode
 from volstore.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes

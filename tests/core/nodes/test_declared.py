@@ -7,7 +7,7 @@ from tests.core.machine import Machine, controller, fingerprint, node, put_node
 from volstore.api.volumes.snapshot_survival import snapshots_survive
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.joining.storage_class import AddStorageClass
-from volstore.core.lifecycle.sizes import shrink_refusal
+from volstore.core.lifecycle.disks.sizes import shrink_refusal
 from volstore.core.nodes.rows import reported
 from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume

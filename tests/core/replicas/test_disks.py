@@ -29,6 +29,7 @@ from volstore.api.attachments.copies import has_grown
 from volstore.api.lifecycle.operations import named_view
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.kept.commands import EmptyBin, RestoreVolume
+from volstore.core.lifecycle.actions.first_use import CreateAtFirstUse
 from volstore.core.lifecycle.commands import (
     CancelVolumeOperation,
     CreateVolumes,
@@ -37,7 +38,6 @@ from volstore.core.lifecycle.commands import (
     ReportCall,
     ReportNewDisk,
 )
-from volstore.core.lifecycle.first_use import CreateAtFirstUse
 from volstore.core.lifecycle.rows import NewDisk
 from volstore.core.nodes.commands import DeleteNode, SetEligibility, SetNodeStatus
 from volstore.core.replicas import ports

@@ -9,7 +9,7 @@ from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import WRITE
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover.commands import SetFailover
-from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.disks import lives
 from volstore.core.namespaces.commands import PutNamespace
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.standbys.commands import JoinQueue

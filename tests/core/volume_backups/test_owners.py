@@ -11,8 +11,8 @@ from volstore.core.acl.rows import Caller
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.facts.commands import SetFacts
 from volstore.core.kept.commands import DeleteKept, ForgetKept, RestoreVolume, RevertVolume
-from volstore.core.lifecycle import lives
 from volstore.core.lifecycle.commands import CreateVolumes, DeleteSnapshot, DeleteVolume, TakeSnapshots, WantedSnapshot
+from volstore.core.lifecycle.disks import lives
 from volstore.core.namespaces.commands import PutNamespace
 from volstore.core.usage.storages import takers
 from volstore.core.volume_backups import notices

@@ -14,9 +14,10 @@ from volstore.core.classes.rows import GuardedClass, Schedule
 from volstore.core.facts.commands import SetFacts
 from volstore.core.facts.values import facts_of
 from volstore.core.failover.commands import PauseFailover
-from volstore.core.lifecycle import expanding, operations
+from volstore.core.lifecycle.actions import expanding
 from volstore.core.lifecycle.commands import CancelVolumeOperation, CreateVolumes, DeleteVolume
-from volstore.core.lifecycle.jobs import ReportProgress
+from volstore.core.lifecycle.queue import operations
+from volstore.core.lifecycle.queue.jobs import ReportProgress
 from volstore.core.volume_backups import restoring
 from volstore.core.volume_backups.commands import (
     CreateFromBackup,

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from tests.csi.world import World, attachment, claim, needs_root, remove_sealed, until
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
 from volstore.protocol.work import Revoked
 
 pytestmark = needs_root

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.csi.world import World, attachment, claim
-from volstore.linux import mountinfo
+from volstore.linux.mounts import mountinfo
 from volstore.node.replicas.notes import Notes
 from volstore.protocol.replica_notes import SERVING, Note
 

@@ -16,8 +16,9 @@ from tests.csi.driver import Fault
 from tests.csi.world import PLUGIN, World, attachment, claim, loops_below, needs_root, until
 from tests.node.host.helpers import disk, mount, release
 from tests.node.reconcile.helpers import running
-from volstore.linux import block_devices, syscalls
-from volstore.linux.mountinfo import MountTable
+from volstore.linux import syscalls
+from volstore.linux.devices import block_devices
+from volstore.linux.mounts.mountinfo import MountTable
 from volstore.node.host import disks
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.record_store import RecordStore

@@ -19,7 +19,8 @@ import pytest
 from tests.csi.driver import Fault
 from tests.csi.world import World, attachment, claim, needs_root, remove_tree, until
 from tests.node.reconcile.helpers import MAPS, container, mounted, release, running
-from volstore.linux import mountinfo, namespaces, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo, namespaces
 from volstore.node.host import users
 
 pytestmark = needs_root

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from volstore.linux import mount_points
+from volstore.linux.mounts import mount_points
 from volstore.node.holds import hold_stop
 from volstore.node.holds.hold_starters import should_run
 

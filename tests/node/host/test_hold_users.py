@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from tests.csi.world import needs_root
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
 from volstore.node.holds import hold_users
 
 

@@ -15,8 +15,9 @@ import pytest
 
 from tests.csi.world import World, attachment, claim, needs_root, until
 from tests.node.reconcile.helpers import share
-from volstore.linux import mountinfo, syscalls
-from volstore.linux.children import ask_child, in_child
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
+from volstore.linux.process.children import ask_child, in_child
 from volstore.node import daemon
 from volstore.node.host.host import Host, HostRefused
 from volstore.node.reconcile.paths import BASE, Paths

@@ -11,7 +11,7 @@ import pytest
 from tests.csi.driver import Fault
 from tests.csi.world import World, attachment, claim, loops_below, needs_root, until
 from tests.node.reconcile.helpers import running
-from volstore.linux import mountinfo, namespaces
+from volstore.linux.mounts import mountinfo, namespaces
 from volstore.node.host import lost_devices
 
 pytestmark = [needs_root, pytest.mark.slow]

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from volstore.linux.mountinfo import MountTable
+from volstore.linux.mounts.mountinfo import MountTable
 from volstore.node.daemon import _lock
 from volstore.node.host.state_dir import StateDirOwner, WrongStateDir, check, load_identity
 

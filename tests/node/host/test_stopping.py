@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from volstore.linux import children
-from volstore.linux.containers import PODMAN, Container
+from volstore.linux.engines.containers import PODMAN, Container
+from volstore.linux.process import children
 from volstore.node.holds import hold_stop
 from volstore.node.holds.hold_users import Process
 from volstore.node.holds.stopping import Stopping

@@ -20,7 +20,8 @@ from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, until
 from tests.node.helpers import one_host
 from tests.node.host.helpers import disk, mount, release
 from tests.node.reconcile.helpers import done, told
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
 from volstore.node.host.host import Host
 from volstore.protocol.work import Attachment, Revoked
 

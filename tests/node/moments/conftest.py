@@ -7,7 +7,7 @@ import uuid
 import pytest
 
 from tests.csi import world
-from volstore.linux import cgroups
+from volstore.linux.process import cgroups
 from volstore.node.moments.pause import Pauses
 
 

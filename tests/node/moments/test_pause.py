@@ -9,7 +9,7 @@ import pytest
 
 from tests.node.moments.conftest import until
 from tests.waiting import eventually
-from volstore.linux import cgroups, freezer, pause_notes
+from volstore.linux.process import cgroups, freezer, pause_notes
 from volstore.node.moments.writers import Writers
 
 AGENT = """

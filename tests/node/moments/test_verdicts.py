@@ -81,7 +81,7 @@ def test_each_changed_file_is_marked_for_the_next_pass(monkeypatch, error, is_ma
         if error and name == "b":
             raise OSError(error, "no")
 
-    monkeypatch.setattr("volstore.linux.files.renew_change_time", mark)
+    monkeypatch.setattr("volstore.linux.filesystem.files.renew_change_time", mark)
     deeds = []
     watch = SimpleNamespace(
         survey=lambda visit: walk((1, 2, 3), visit),

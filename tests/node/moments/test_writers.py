@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from volstore.linux.containers import PODMAN, Container
+from volstore.linux.engines.containers import PODMAN, Container
 from volstore.node.holds import hold_starters
 from volstore.node.moments.writers import Writers
 

@@ -9,8 +9,8 @@ from unittest.mock import AsyncMock
 import pytest
 
 from tests.process.agents import until
-from volstore.linux import children
-from volstore.linux.children import Ended
+from volstore.linux.process import children
+from volstore.linux.process.children import Ended
 from volstore.node.plugins.fence_programs import FencePrograms, FenceResult
 from volstore.node.power import PowerCut
 from volstore.protocol.work import FenceDevice, Switch

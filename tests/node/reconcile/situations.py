@@ -1,6 +1,6 @@
 """Builds what the reconciler decides from: the work, the record and the mounts of one volume."""
 
-from volstore.linux.mountinfo import Mount
+from volstore.linux.mounts.mountinfo import Mount
 from volstore.node.reconcile.record import DONE, STARTED, UNDOING, Disk, Progress, Record, Target
 from volstore.protocol.work import ATTACHED, Attachment, Claim
 

@@ -8,7 +8,8 @@ import pytest
 
 from tests.csi.driver import Fault
 from tests.csi.world import World, attachment, claim, needs_root, until
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
 
 pytestmark = needs_root
 

@@ -14,7 +14,8 @@ from tests.csi.fleet import fleet_of
 from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, remove_sealed, until
 from tests.node.helpers import ask_snapshot_route, rebuild
 from tests.node.reconcile.helpers import MAPS, container, done, mounted, release, running, share, told
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
 from volstore.protocol.work import Revoked
 
 pytestmark = needs_root

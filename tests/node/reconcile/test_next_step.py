@@ -20,7 +20,7 @@ from tests.node.reconcile.situations import (
     target,
     work,
 )
-from volstore.linux.mountinfo import MountTable
+from volstore.linux.mounts.mountinfo import MountTable
 from volstore.node.reconcile import requests
 from volstore.node.reconcile.paths import Paths
 from volstore.node.reconcile.record import UNDOING, PluginFacts, Progress, Seen

@@ -15,7 +15,7 @@ from tests.node.helpers import one_host
 from volstore.api.nodes.body import FINGERPRINT
 from volstore.csi.calls import CallFailed
 from volstore.http.server.settings import HttpSettings
-from volstore.linux.mountinfo import MountTable
+from volstore.linux.mounts.mountinfo import MountTable
 from volstore.node import registration
 from volstore.node.plugins.plugins import BadDriver, Plugin, take_fingerprint
 from volstore.node.reconcile import observe

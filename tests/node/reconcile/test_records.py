@@ -17,7 +17,7 @@ from tests.node.reconcile.situations import (
     work,
 )
 from volstore.csi.codes import FINAL, NOT_SENT, UNKNOWN
-from volstore.linux.mountinfo import MountTable
+from volstore.linux.mounts.mountinfo import MountTable
 from volstore.node.reconcile import observe, steps, transitions
 from volstore.node.reconcile.paths import Paths
 from volstore.node.reconcile.record import STARTED, UNDOING, Disk, Progress, Seen

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from volstore.csi.codes import DONE as CERTAIN
 from volstore.csi.codes import FINAL, NOT_SENT, PENDING, UNKNOWN, WAITS
-from volstore.linux.mountinfo import Mount
+from volstore.linux.mounts.mountinfo import Mount
 from volstore.node.reconcile.record import ABSENT, UNDOING, PluginFacts, Record, Seen
 from volstore.node.reconcile.steps import (
     BIND,

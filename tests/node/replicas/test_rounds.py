@@ -22,7 +22,7 @@ from tests.node.replicas.scripted import (
     orders,
     replica,
 )
-from volstore.linux.lock_files import locked
+from volstore.linux.filesystem.lock_files import locked
 from volstore.node.replicas import drbd, rounds
 from volstore.protocol.replica_notes import BLANK, CLOSED, SERVING, Link
 from volstore.protocol.replicas import BEHIND, CURRENT, UNPROVEN, RetiredCopy

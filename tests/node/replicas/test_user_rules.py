@@ -10,8 +10,8 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from volstore.linux.kernel_users import Device
-from volstore.linux.open_files import OpenFile, OpenFiles, User
+from volstore.linux.devices.kernel_users import Device
+from volstore.linux.process.open_files import OpenFile, OpenFiles, User
 from volstore.linux.syscalls import FileFacts
 from volstore.node.replicas import users
 from volstore.node.replicas.users import DeviceUsers, Use

@@ -23,7 +23,10 @@ from tests.csi.world import PLUGIN, attachment, claim, needs_root, until
 from tests.linux import threaded
 from tests.node.host.helpers import disk, frozen, write_note
 from tests.node.reconcile.helpers import MAPS
-from volstore.linux import block_devices, cgroups, namespaces, open_files, proc_stat, processes, syscalls
+from volstore.linux import syscalls
+from volstore.linux.devices import block_devices
+from volstore.linux.mounts import namespaces
+from volstore.linux.process import cgroups, open_files, proc_stat, processes
 from volstore.node.holds import hold_stop
 from volstore.node.host.host import Host
 from volstore.node.plugins.plugins import Plugins

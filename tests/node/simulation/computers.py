@@ -21,7 +21,7 @@ import msgspec
 from tests.simulation.loop import NodeLoop
 from volstore.csi.calls import CallFailed, secrets_in, shown
 from volstore.csi.codes import NOT_SENT
-from volstore.linux.mountinfo import Mount, MountTable
+from volstore.linux.mounts.mountinfo import Mount, MountTable
 from volstore.node.host.users import OtherUse
 from volstore.node.plugins.plugins import Fingerprint
 from volstore.node.reconcile.paths import Paths, VolumeKey

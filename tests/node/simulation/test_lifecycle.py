@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.node.simulation.lifecycle import LifecycleWorld
-from volstore.core.lifecycle import deleting
+from volstore.core.lifecycle.actions import deleting
 
 
 @pytest.mark.parametrize("seed", [1, 3])

@@ -13,8 +13,8 @@ import pytest
 
 from tests.plugins.dir.small import KINDS, MIB, MOUNT, Folder, file_system, fill, free, refusal_of, sh
 from tests.waiting import eventually
-from volstore.linux import trees
-from volstore.linux.proc_stat import life_of
+from volstore.linux.filesystem import trees
+from volstore.linux.process.proc_stat import life_of
 from volstore.plugins.dir import copying, room
 from volstore.protocol.plugin_properties import ONLY_FIND
 

@@ -11,8 +11,9 @@ import pytest
 from tests.csi.world import needs_root
 from tests.plugins.dir.helpers import BLOCK, MOUNT, WRITER
 from volstore.csi.serving import Refusal
-from volstore.linux import mountinfo, syscalls
-from volstore.linux.loop_files import devices_of
+from volstore.linux import syscalls
+from volstore.linux.devices.loop_files import devices_of
+from volstore.linux.mounts import mountinfo
 from volstore.plugins.dir.plugin import TOPOLOGY_KEY, DirPlugin
 
 MIB = 1 << 20

@@ -11,7 +11,7 @@ from tests.csi.fleet import fleet_of
 from tests.csi.small_storage import DirHost, done, volstore
 from tests.csi.world import PLUGIN, needs_root, until
 from tests.plugins.dir.small import MIB, file_system, free
-from volstore.linux.proc_stat import life_of
+from volstore.linux.process.proc_stat import life_of
 
 pytestmark = [needs_root, pytest.mark.slow]
 PATIENCE = 120

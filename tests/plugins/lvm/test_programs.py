@@ -8,13 +8,13 @@ import sys
 import pytest
 
 from volstore.csi.serving import Refusal
-from volstore.linux.lock_files import locked, remove_if_free
+from volstore.linux.filesystem.lock_files import locked, remove_if_free
 from volstore.plugins.lvm import programs
 
 PLUGIN = """
 import asyncio, pathlib, sys
 from volstore.plugins.lvm import programs
-from volstore.linux.lock_files import locked
+from volstore.linux.filesystem.lock_files import locked
 async def main(folder):
     async with locked(folder / "ticket") as lock:
         await programs.run("sh", "-c", f"cd {folder}; cat go; echo a line; echo done > result", lock=lock)

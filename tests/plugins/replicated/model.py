@@ -115,7 +115,7 @@ def modelled(folder, monkeypatch):
     monkeypatch.setattr(host, "_VERSION", folder / "proc-drbd")
     monkeypatch.setattr(host, "_UNITS", folder)
     monkeypatch.setattr(host, "_is_taken", lambda address, port: False)
-    monkeypatch.setattr("volstore.linux.block_devices.read_from_each", model.read)
+    monkeypatch.setattr("volstore.linux.devices.block_devices.read_from_each", model.read)
     monkeypatch.setattr(mappings, "_takes_discards", lambda device: device.name not in model.without_discards)
     monkeypatch.setattr(pool, "TRY_AGAIN_SECONDS", 0)
     monkeypatch.setattr(pool, "START_SECONDS", 0)

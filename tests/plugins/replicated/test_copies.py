@@ -122,7 +122,7 @@ async def test_a_disk_that_returns_revives_each_copy_once_drbd_has_detached_it(h
 async def test_a_disk_that_hangs_counts_as_failed_and_takes_one_thread(host, monkeypatch):
     await host.provide(may_create=True)
     answers, before = threading.Event(), set(threading.enumerate())
-    monkeypatch.setattr("volstore.linux.block_devices.read_from_each", lambda paths: answers.wait(60))
+    monkeypatch.setattr("volstore.linux.devices.block_devices.read_from_each", lambda paths: answers.wait(60))
     monkeypatch.setattr(mappings, "READ_SECONDS", 0)
     for _ in range(3):
         with pytest.raises(Refusal, match=r"FAILED_PRECONDITION.*hangs"):

@@ -32,8 +32,8 @@ from volstore.core.backups.restored import call_waits, waits
 from volstore.core.claims.rows import READ
 from volstore.core.failover.rules import BEING_FENCED
 from volstore.core.host_volumes.rows import HostVolume
+from volstore.core.lifecycle.actions.expanding import owed_by
 from volstore.core.lifecycle.commands import CancelVolumeOperation
-from volstore.core.lifecycle.expanding import owed_by
 from volstore.core.lifecycle.rows import OPERATION_PREFIX
 from volstore.core.standbys import one_writer
 from volstore.core.standbys.rows import Standby

@@ -1,5 +1,5 @@
-"""Lets a request ask a plugin's controller a question and wait for the answer (core/lifecycle/questions.py). It also
-reads the secrets that a request may send for the plugin in a header."""
+"""Lets a request ask a plugin's controller a question and wait for the answer (core/lifecycle/queue/questions.py).
+It also reads the secrets that a request may send for the plugin in a header."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ import msgspec
 
 from volstore.api.common.views import encode
 from volstore.api.volumes.watch import work_of
-from volstore.core.lifecycle import questions, texts
 from volstore.core.lifecycle.commands import AskPlugins
+from volstore.core.lifecycle.queue import questions, texts
 from volstore.core.lifecycle.rows import Question
 from volstore.core.nodes.executors import executors
 from volstore.core.rules import operations_in

@@ -16,8 +16,10 @@ from msgspec.structs import replace
 from volstore.api.common.views import encode
 from volstore.api.lifecycle.asking import ask
 from volstore.api.lifecycle.work import CsiVolume, capabilities_of
-from volstore.core.lifecycle import deleting, lives, placement
+from volstore.core.lifecycle.actions import deleting
 from volstore.core.lifecycle.commands import DeleteVolume, NoteDisk
+from volstore.core.lifecycle.disks import lives
+from volstore.core.lifecycle.queue import placement
 from volstore.core.lifecycle.rows import LIST_VOLUMES, VALIDATE, Question, full_disk
 from volstore.core.nodes import executors as able
 from volstore.core.state import State

@@ -22,8 +22,8 @@ from volstore.common.text import bytes_text
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.core.backups import pause
 from volstore.core.lifecycle import rows
-from volstore.core.lifecycle.jobs import percent
-from volstore.core.lifecycle.kinds import job_kind, kind_of, node_choice
+from volstore.core.lifecycle.queue.jobs import percent
+from volstore.core.lifecycle.queue.kinds import job_kind, kind_of, node_choice
 from volstore.core.lifecycle.rows import (
     ASSIGNED,
     DONE,

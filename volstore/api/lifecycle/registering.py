@@ -20,8 +20,10 @@ from volstore.api.lifecycle.work import capabilities_of
 from volstore.api.volumes.facts import FactsByVolume, with_facts
 from volstore.api.volumes.watch import work_of
 from volstore.core.attachments.rows import AttachmentKey
-from volstore.core.lifecycle import expanding, lives, placement, registering, sizes, texts
+from volstore.core.lifecycle.actions import expanding, registering
 from volstore.core.lifecycle.commands import MOST, RegisterAndExpand
+from volstore.core.lifecycle.disks import lives, sizes
+from volstore.core.lifecycle.queue import placement, texts
 from volstore.core.lifecycle.rows import VALIDATE, Question
 from volstore.core.nodes import executors as able
 from volstore.core.rules import Refusal, operations_in, quoted

@@ -21,8 +21,10 @@ from volstore.api.lifecycle.operations import DETACH, VOLUME_ID, OperationView, 
 from volstore.api.lifecycle.volumes import WRITES, BegunView, answer, may_change
 from volstore.api.lifecycle.work import CsiSnapshot
 from volstore.core.kept import snapshot_sources
-from volstore.core.lifecycle import lives, placement, rows, sizes
+from volstore.core.lifecycle import rows
 from volstore.core.lifecycle.commands import MOST, DeleteSnapshot, ForgetSnapshot, TakeSnapshots, WantedSnapshot
+from volstore.core.lifecycle.disks import lives, sizes
+from volstore.core.lifecycle.queue import placement
 from volstore.core.lifecycle.rows import VOLUME_SNAPSHOT, VolumeSnapshot
 from volstore.core.nodes.executors import LIST_SNAPSHOTS
 from volstore.core.rules import operations_in

@@ -28,9 +28,10 @@ from volstore.api.volumes.views import Sees, VolumeView, nobody, volume_view, we
 from volstore.core.acl.callers import Rights, sees_allocation
 from volstore.core.facts.values import without_disk_facts
 from volstore.core.kept import bin
-from volstore.core.lifecycle import expanding, lives, sizes
+from volstore.core.lifecycle.actions import expanding
 from volstore.core.lifecycle.commands import MOST, CreateVolumes, DeleteVolume, ExpandVolume
-from volstore.core.lifecycle.lives import may_write
+from volstore.core.lifecycle.disks import lives, sizes
+from volstore.core.lifecycle.disks.lives import may_write
 from volstore.core.lifecycle.rows import CREATE, LEAKED
 from volstore.core.replicas import room
 from volstore.core.rules import operations_in

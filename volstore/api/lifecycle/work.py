@@ -17,9 +17,11 @@ from volstore.api.volume_backups import work as backups
 from volstore.core.acl.callers import Rights
 from volstore.core.backups import pause
 from volstore.core.commands import Command
-from volstore.core.lifecycle import parameters, questions, rows, sizes
+from volstore.core.lifecycle import rows
 from volstore.core.lifecycle.commands import AnswerQuestion, RenewLease, ReportCall, ReportExpansion
-from volstore.core.lifecycle.jobs import ReportProgress
+from volstore.core.lifecycle.disks import parameters, sizes
+from volstore.core.lifecycle.queue import questions
+from volstore.core.lifecycle.queue.jobs import ReportProgress
 from volstore.core.lifecycle.rows import CallResult, Disk, FullOperation, VolumeOperation
 from volstore.core.nodes.declared import declared_on
 from volstore.core.state import State

@@ -26,8 +26,8 @@ from volstore.core.acl.callers import Rights, may_control, may_join, sees_alloca
 from volstore.core.attachments.claiming import reaches
 from volstore.core.claims.rows import Allocation
 from volstore.core.events import NodeChanged
-from volstore.core.lifecycle.lives import main_volume
-from volstore.core.lifecycle.placement import topology_of
+from volstore.core.lifecycle.disks.lives import main_volume
+from volstore.core.lifecycle.queue.placement import topology_of
 from volstore.core.nodes import commands as node_commands
 from volstore.core.nodes.executors import as_no_executor
 from volstore.core.nodes.removal import RemoveNode, is_the_node, tokens_of

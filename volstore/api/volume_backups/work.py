@@ -9,7 +9,7 @@ import msgspec
 
 from volstore.common.units import parse_duration
 from volstore.core.facts.values import facts_of
-from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.disks import lives
 from volstore.core.lifecycle.rows import VolumeOperation
 from volstore.core.state import State
 from volstore.core.store import levels

@@ -17,7 +17,8 @@ from volstore.api.common.views import View, encode
 from volstore.api.lifecycle.asking import page
 from volstore.api.lifecycle.work import CsiVolume
 from volstore.core.acl.rights import Acl
-from volstore.core.lifecycle import placement, rows
+from volstore.core.lifecycle import rows
+from volstore.core.lifecycle.queue import placement
 from volstore.core.nodes import executors as able
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError

@@ -19,7 +19,7 @@ from volstore.core.kept.commands import RestoreVolume, fitting
 from volstore.core.kept.keeping import in_remade_namespace
 from volstore.core.kept.rows import KeptVolume
 from volstore.core.kept.taken_names import kept_under
-from volstore.core.lifecycle import disk_rights, lives
+from volstore.core.lifecycle.disks import disk_rights, lives
 from volstore.core.rules import quoted
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.rows import Volume

@@ -22,7 +22,7 @@ from volstore.api.volumes.views import VolumeView, nobody, volume_view
 from volstore.core.attachments.problems import is_lost, is_stuck
 from volstore.core.attachments.rows import ATTACHING, Attachment, HostClaim
 from volstore.core.claims.rows import WRITE, Claim
-from volstore.core.lifecycle.lives import has_source, known_size
+from volstore.core.lifecycle.disks.lives import has_source, known_size
 from volstore.core.lifecycle.rows import is_inconsistent
 from volstore.core.nodes.declared import declared_on
 from volstore.core.replicas import room

@@ -7,8 +7,8 @@ plugin declares that it keeps them, or is listed here.
 
 from __future__ import annotations
 
-from volstore.core.lifecycle import lives
-from volstore.core.lifecycle.names import provider_of
+from volstore.core.lifecycle.disks import lives
+from volstore.core.lifecycle.disks.names import provider_of
 from volstore.core.lifecycle.rows import VolumeSnapshot
 from volstore.core.nodes.declared import declared_by
 from volstore.core.state import State

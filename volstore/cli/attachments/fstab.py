@@ -22,7 +22,8 @@ from volstore.cli_common.arguments import Duration, SingleDash
 from volstore.cli_common.node_socket import NoAgent, ask
 from volstore.cli_common.output import Failed, complain
 from volstore.common.settings import ConfigError
-from volstore.linux import mount_points, mountinfo, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mount_points, mountinfo
 from volstore.protocol.volume_options import OF_ONE_VOLUME, first_use_fields
 
 FAILURE = 32
@@ -293,7 +294,7 @@ def seal() -> None:
 def _block_paths_of_containers() -> None:
     """Keep restart policies from starting a service's containers after a crash, with or without a bare mount point.
     The node agent would do that too late, because the engines start before it."""
-    from volstore.linux import compose
+    from volstore.linux.engines import compose
     from volstore.node.holds.hold_store import HoldStore
     from volstore.node.host.user_path import block_here
     from volstore.node.settings import TABLE

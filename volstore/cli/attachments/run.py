@@ -21,7 +21,7 @@ import click
 from volstore.cli.attachments.mount import first_use, namespace_option, socket_option
 from volstore.cli_common.arguments import Duration, SingleDash
 from volstore.cli_common.output import Failed, complain
-from volstore.linux import mountinfo
+from volstore.linux.mounts import mountinfo
 from volstore.protocol.service_events import MOST_VOLUMES
 
 if TYPE_CHECKING:
@@ -200,7 +200,7 @@ def checked_service(
 ) -> Service:
     """Return the service that the arguments of `run` describe. Raises click's errors if it can't run on this host."""
     from volstore.linux.addresses import parse
-    from volstore.linux.workload import account
+    from volstore.linux.process.workload import account
     from volstore.run.checks import Health
     from volstore.run.service import Service
     from volstore.run.turn import NOT_FOUND

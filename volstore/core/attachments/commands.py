@@ -9,7 +9,7 @@ from volstore.core.backups import unlisted
 from volstore.core.backups.restored import cause
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.history.changes import CANCELLED, NODE_FENCED, NODE_REPORTED, REQUEST
-from volstore.core.lifecycle import outcomes
+from volstore.core.lifecycle.queue import outcomes
 from volstore.core.quota import LOOKED_AT
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State

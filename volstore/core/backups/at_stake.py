@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from volstore.core.backups import pause
 from volstore.core.kept import bin, keeping
-from volstore.core.lifecycle import operations
+from volstore.core.lifecycle.queue import operations
 from volstore.core.lifecycle.rows import CLEAN_UP, DELETE, VolumeOperation
 from volstore.core.schedules import running
 from volstore.core.schedules.giving import schedule_words

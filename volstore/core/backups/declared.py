@@ -19,7 +19,7 @@ from volstore.core.classes.use import follow_root
 from volstore.core.failover.rows import grouped
 from volstore.core.kept import after_restore
 from volstore.core.kept.safeguards import with_safeguards
-from volstore.core.lifecycle import lives, owners
+from volstore.core.lifecycle.disks import lives, owners
 from volstore.core.nodes.plugins import set_registered
 from volstore.core.state import State
 

@@ -18,7 +18,8 @@ from volstore.core.history.recorder import Recorder
 from volstore.core.kept import after_restore, keeping
 from volstore.core.kept.after_restore import DiskKey, disk_key
 from volstore.core.kept.rows import DROPPED, remember
-from volstore.core.lifecycle import lives, restoring
+from volstore.core.lifecycle.disks import lives
+from volstore.core.lifecycle.queue import restoring
 from volstore.core.lifecycle.rows import LEAKED, OPERATION_PREFIX, Disk, FullDisk, full_disk
 from volstore.core.nodes.commands import carry_over, report_node
 from volstore.core.nodes.plugins import put_plugin

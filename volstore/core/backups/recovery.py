@@ -15,7 +15,7 @@ from volstore.core.attachments.rows import Loss
 from volstore.core.backups import pause
 from volstore.core.backups.rows import Ancestor
 from volstore.core.failover.rows import FailoverPause
-from volstore.core.lifecycle import restoring
+from volstore.core.lifecycle.queue import restoring
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store import levels

@@ -19,7 +19,8 @@ from volstore.core.failover.rows import FailoverPause
 from volstore.core.group_locks.granting import cancel_refusal
 from volstore.core.kept import after_restore, keeping, older_disks, safeguards
 from volstore.core.kept.rows import DROPPED
-from volstore.core.lifecycle import lives, operations, outcomes, restoring
+from volstore.core.lifecycle.disks import lives
+from volstore.core.lifecycle.queue import operations, outcomes, restoring
 from volstore.core.lifecycle.rows import DELETE, DELETE_SNAPSHOT, NEVER, QUEUED
 from volstore.core.state import State
 from volstore.core.volume_backups import ownership

@@ -11,10 +11,10 @@ from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.core.acl.rights import Acl
 from volstore.core.classes.rows import VolumeClass, guarded
 from volstore.core.facts.rows import facts_id
-from volstore.core.lifecycle import sizes
-from volstore.core.lifecycle.lives import owner_allows
+from volstore.core.lifecycle.disks import sizes
+from volstore.core.lifecycle.disks.lives import owner_allows
+from volstore.core.lifecycle.disks.sizes import exactly
 from volstore.core.lifecycle.rows import Root
-from volstore.core.lifecycle.sizes import exactly
 from volstore.core.nodes.declared import replicates
 from volstore.core.replicas.rows import HOSTS
 from volstore.core.rules import Refusal, quoted, short

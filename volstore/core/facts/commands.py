@@ -11,9 +11,10 @@ from volstore.core.acl.callers import WRITE_VOLUME, Rights
 from volstore.core.commands import DECLARATIONS, Command, Declaration, in_namespace, level_of, named_in
 from volstore.core.facts.values import disk_refusal, facts_of, form_refusal, set_facts, without_disk_facts
 from volstore.core.history.changes import REQUEST
-from volstore.core.lifecycle import disk_rights, guards
+from volstore.core.lifecycle import guards
 from volstore.core.lifecycle.commands import CreateVolumes, RegisterAndExpand
-from volstore.core.lifecycle.lives import may_write
+from volstore.core.lifecycle.disks import disk_rights
+from volstore.core.lifecycle.disks.lives import may_write
 from volstore.core.lifecycle.rows import DELETE, full_operation
 from volstore.core.quota import namespace_full
 from volstore.core.rules import Refusal, Result, short

@@ -18,7 +18,7 @@ from volstore.core.classes.rules import is_class_name, root_errors
 from volstore.core.classes.use import class_of, parameters_of_words
 from volstore.core.facts.rows import VolumeFacts, facts_id
 from volstore.core.failover.rules import own_failover, set_failover
-from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.disks import lives
 from volstore.core.lifecycle.rows import Disk, Root
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.rules import Refusal, quoted

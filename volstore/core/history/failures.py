@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from volstore.core.events import Event, NodeChanged
 from volstore.core.history.changes import BACKUP_FAILED, HOST_CRASHED, HOST_DOWN, SERVICE_FAILED
-from volstore.core.lifecycle.lives import main_volume
+from volstore.core.lifecycle.disks.lives import main_volume
 from volstore.core.nodes.rows import Node
 from volstore.core.rules import short
 from volstore.core.standbys.queue import volumes_of

@@ -21,7 +21,8 @@ from volstore.core.facts.values import own_facts, set_facts
 from volstore.core.history.changes import DELETED
 from volstore.core.kept import keeping
 from volstore.core.kept.rows import DROPPED, Deletion, KeptVolume
-from volstore.core.lifecycle import guards, lives
+from volstore.core.lifecycle import guards
+from volstore.core.lifecycle.disks import lives
 from volstore.core.lifecycle.rows import DELETE, EXPAND, Disk, FullDisk
 from volstore.core.state import State
 from volstore.core.store import levels

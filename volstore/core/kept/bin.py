@@ -1,8 +1,8 @@
 """The bin delays the destruction of a deleted volume's disk, so that a wrong delete can be undone.
 
 Every delete of a volume passes through this file, which checks protection and snapshots. The volume then goes to the
-bin if its class has `keep_deleted`, and otherwise straight to lifecycle/deleting.py. The checks are made again when a
-disk's time in the bin is over, because much may have changed by then.
+bin if its class has `keep_deleted`, and otherwise straight to lifecycle/actions/deleting.py. The checks are
+made again when a disk's time in the bin is over, because much may have changed by then.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ from volstore.core.facts.values import advice, protection_refusal, protects
 from volstore.core.history.changes import BINNED
 from volstore.core.kept import keeping
 from volstore.core.kept.rows import DELETED, DamagedVolume, KeptVolume, damaged
-from volstore.core.lifecycle import deleting, guards, lives, operations, snapshots
+from volstore.core.lifecycle import guards
+from volstore.core.lifecycle.actions import deleting, snapshots
+from volstore.core.lifecycle.disks import lives
+from volstore.core.lifecycle.queue import operations
 from volstore.core.lifecycle.rows import ASSIGNED, CANCELLED, DELETE, DONE, SECOND, VolumeOperation
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.standbys.states import removal_refusal

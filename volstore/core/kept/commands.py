@@ -15,9 +15,12 @@ from volstore.core.facts.values import advice, protection_refusal
 from volstore.core.history.changes import BROUGHT_BACK, REQUEST
 from volstore.core.kept import bin, keeping
 from volstore.core.kept.rows import KeptVolume
-from volstore.core.lifecycle import creating, deleting, guards, lives, operations, parameters, placement, snapshots
+from volstore.core.lifecycle import guards
+from volstore.core.lifecycle.actions import creating, deleting, snapshots
 from volstore.core.lifecycle.commands import begins_time_in_bin
-from volstore.core.lifecycle.lives import may_change_disk, may_write
+from volstore.core.lifecycle.disks import lives, parameters
+from volstore.core.lifecycle.disks.lives import may_change_disk, may_write
+from volstore.core.lifecycle.queue import operations, placement
 from volstore.core.lifecycle.rows import Root, VolumeSnapshot, full_operation
 from volstore.core.quota import namespace_full
 from volstore.core.rules import Refusal, Result, operations_begun, quoted, short

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from volstore.core.events import Event, VolumeChanged
 from volstore.core.facts.values import own_facts, set_facts
 from volstore.core.kept.rows import DEREGISTERED, DROPPED, KeptVolume, damaged
-from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.disks import lives
 from volstore.core.lifecycle.rows import DELETE
 from volstore.core.nodes.plugins import put_plugin
 from volstore.core.nodes.rows import Plugin

@@ -21,7 +21,7 @@ from volstore.core.facts.values import protects
 from volstore.core.history.changes import REQUEST
 from volstore.core.kept import bin, keeping
 from volstore.core.kept.rows import DEREGISTERED, HeldName, KeptVolume
-from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.disks import lives
 from volstore.core.lifecycle.rows import SECOND
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume, dates

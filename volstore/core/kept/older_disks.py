@@ -13,7 +13,8 @@ from msgspec.structs import replace
 from volstore.core.history.changes import DELETED, Change
 from volstore.core.kept import keeping
 from volstore.core.kept.rows import DEREGISTERED, KeptVolume
-from volstore.core.lifecycle import lives, parameters, placement, sizes
+from volstore.core.lifecycle.disks import lives, parameters, sizes
+from volstore.core.lifecycle.queue import placement
 from volstore.core.lifecycle.rows import Disk, FullDisk, full_snapshot
 from volstore.core.state import State
 from volstore.core.store.frozen import NOTHING

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from operator import attrgetter
 
-from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.disks import lives
 from volstore.core.lifecycle.rows import VolumeSnapshot
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume

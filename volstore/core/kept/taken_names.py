@@ -11,7 +11,7 @@ from volstore.core.backups.restored import cause, silence, silent_host, unchecke
 from volstore.core.facts.values import advice
 from volstore.core.kept.keeping import is_former_tenants
 from volstore.core.kept.rows import DROPPED, HeldName, KeptVolume
-from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.disks import lives
 from volstore.core.lifecycle.rows import VolumeOperation
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State

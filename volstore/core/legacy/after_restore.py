@@ -26,7 +26,7 @@ from volstore.core.kept import keeping
 from volstore.core.kept.after_restore import DiskKey, deleted_disks, disk_key, is_same_volume, stop_bin
 from volstore.core.kept.rows import DROPPED, Deletion, KeptVolume, remember
 from volstore.core.kept.safeguards import protected_volumes
-from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.disks import lives
 from volstore.core.lifecycle.rows import DELETE
 from volstore.core.schedules import giving
 from volstore.core.state import State

@@ -27,7 +27,7 @@ from volstore.core.claims.rules import ClaimRequest, check_claim
 from volstore.core.commands import C, Command, Declaration, management_only
 from volstore.core.history.changes import ALLOCATION_ENDED, NODE_DRAINED, NODE_FENCED, NODE_REPORTED, REQUEST
 from volstore.core.legacy.restore import replace_state
-from volstore.core.lifecycle.lives import may_change_disk
+from volstore.core.lifecycle.disks.lives import may_change_disk
 from volstore.core.namespaces.commands import put_namespace
 from volstore.core.nodes.commands import manage, may_report_node, put_node, report_node
 from volstore.core.nodes.rows import Node, ReportedNode

@@ -13,8 +13,8 @@ from volstore.core.failover.hosts import keep_at_restore
 from volstore.core.group_locks.granting import tickets_of
 from volstore.core.kept import older_disks
 from volstore.core.legacy import after_restore
-from volstore.core.lifecycle import operations
-from volstore.core.lifecycle.restoring import forget_questions, stop
+from volstore.core.lifecycle.queue import operations
+from volstore.core.lifecycle.queue.restoring import forget_questions, stop
 from volstore.core.lifecycle.rows import ASSIGNED, FullDisk
 from volstore.core.nodes.commands import carry_over
 from volstore.core.rules import Refusal

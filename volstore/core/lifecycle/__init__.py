@@ -2,7 +2,8 @@
 
 A plugin's call can take hours, and any process can die meanwhile. So a request becomes an operation, which is stored in
 the log before the plugin is called. A node agent makes one call for each attempt and reports the result, and the state
-machine decides what follows. The commands are in commands.py, and README.md has the rules.
+machine decides what follows. The commands are in commands.py, and README.md has the rules. `queue/` has what all
+operations share, `actions/` what each kind does, and `disks/` what is known about the disks.
 
     queued ──▶ assigned ──▶ done, failed, cancelled, leaked
        ▲──────────┘ a call is repeated, or the next one follows

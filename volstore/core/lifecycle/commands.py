@@ -25,19 +25,11 @@ from volstore.core.group_locks.granting import cancel_refusal
 from volstore.core.history.changes import REQUEST
 from volstore.core.kept import bin, taken_names
 from volstore.core.kept.rows import DELETED
-from volstore.core.lifecycle import (
-    creating,
-    disk_rights,
-    expanding,
-    lives,
-    operations,
-    outcomes,
-    questions,
-    registering,
-    rows,
-    snapshots,
-)
-from volstore.core.lifecycle.lives import may_change_disk, may_write, owner_allows
+from volstore.core.lifecycle import rows
+from volstore.core.lifecycle.actions import creating, expanding, registering, snapshots
+from volstore.core.lifecycle.disks import disk_rights, lives
+from volstore.core.lifecycle.disks.lives import may_change_disk, may_write, owner_allows
+from volstore.core.lifecycle.queue import operations, outcomes, questions
 from volstore.core.nodes.executors import CREATE_DELETE
 from volstore.core.quota import namespace_full
 from volstore.core.replicas import disks as replicated_disks

@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from volstore.common.text import command_line
-from volstore.core.lifecycle import clean_ups, placement
-from volstore.core.lifecycle.kinds import job_kind, node_choice
+from volstore.core.lifecycle.actions import clean_ups
+from volstore.core.lifecycle.queue import placement
+from volstore.core.lifecycle.queue.kinds import job_kind, node_choice
 from volstore.core.lifecycle.rows import ASSIGNED, LEAKED, NEVER, SECOND, Disk, VolumeOperation, full_operation
 from volstore.core.nodes.executors import executors
 from volstore.core.problem import IN_TEXT, PROBLEM, Problem, declare

@@ -78,7 +78,7 @@ class FullDisk(Disk, frozen=True, kw_only=True):
 
     born: int = 0
     """The index at which the disk was created or first registered. Drivers give the ID of a deleted disk to new disks,
-    so this number is what tells those disks apart (lives.py)."""
+    so this number is what tells those disks apart (disks/lives.py)."""
     size: int = 0
     """The disk certainly has this many bytes, even if its driver states no capacity. 0 means that the size is
     unknown."""

@@ -376,7 +376,7 @@ class Lifecycle:
 
     def snapshots_of(self, namespace: str, volume_id: str) -> list[lifecycle_rows.VolumeSnapshot]:
         """The snapshots that were taken under this volume ID, oldest first. Some may belong to an earlier volume with
-        the same ID; lives.py tells them apart."""
+        the same ID; disks/lives.py tells them apart."""
         return self._snapshots("volume", namespace, volume_id)
 
     def snapshots_on(self, plugin_id: str, external_id: str) -> list[lifecycle_rows.VolumeSnapshot]:

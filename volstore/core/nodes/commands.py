@@ -22,7 +22,7 @@ from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.failover.hosts import agent_registered, keep_settings
 from volstore.core.history.changes import NODE_DRAINED, NODE_GONE, REQUEST, SWEPT
 from volstore.core.host_volumes import commands as host_volumes
-from volstore.core.lifecycle import outcomes
+from volstore.core.lifecycle.queue import outcomes
 from volstore.core.nodes import kept_drains
 from volstore.core.nodes import rows as node_rows
 from volstore.core.nodes.plugins import Agreed, follow_node

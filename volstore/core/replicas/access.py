@@ -6,7 +6,7 @@ These rules spare users a long wait or a loss. None of them decides who may writ
 from __future__ import annotations
 
 from volstore.core.attachments.rows import Host
-from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.disks import lives
 from volstore.core.replicas import doubt
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.rules import Refusal

@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterator
 
 from volstore.common.text import bytes_text
-from volstore.core.lifecycle.lives import volume_on
+from volstore.core.lifecycle.disks.lives import volume_on
 from volstore.core.problem import IN_TEXT, PROBLEM, Problem, declare, label
 from volstore.core.replicas import access, checks, cures
 from volstore.core.replicas.rows import ReplicatedDisk

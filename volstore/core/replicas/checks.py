@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from volstore.core.acl.callers import is_node_of_all
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.history.changes import NODE_REPORTED, REQUEST
-from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.disks import lives
 from volstore.core.quota import LOOKED_AT
 from volstore.core.replicas import access, disks, epochs
 from volstore.core.replicas.check_rows import Check, DiskChecks

@@ -9,7 +9,7 @@ from volstore.core.attachments.rows import Attachment
 from volstore.core.backups.restored import unchecked
 from volstore.core.failover.demand import wants_volume
 from volstore.core.failover.rules import is_automatic
-from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.disks import lives
 from volstore.core.replicas import access, doubt, room
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.state import State

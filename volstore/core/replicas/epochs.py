@@ -8,7 +8,7 @@ from volstore.core.attachments import fences
 from volstore.core.events import HostChanged
 from volstore.core.history.changes import COPIES
 from volstore.core.kept import keeping
-from volstore.core.lifecycle import operations
+from volstore.core.lifecycle.queue import operations
 from volstore.core.replicas import disks, doubt
 from volstore.core.replicas.rows import Lag, ReplicatedDisk
 from volstore.core.state import State

@@ -12,7 +12,7 @@ from functools import cache
 from msgspec.structs import replace
 
 from volstore.core.events import Event, NodeChanged, Restored, VolumeChanged
-from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.disks import lives
 from volstore.core.nodes.declared import declared_on
 from volstore.core.nodes.rows import reported
 from volstore.core.replicas import access, demand, disks, doubt, epochs, replacing, room

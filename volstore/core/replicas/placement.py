@@ -9,8 +9,8 @@ from typing import NamedTuple
 from volstore.core.acl.callers import MOUNT
 from volstore.core.attachments.claiming import reaches
 from volstore.core.classes.rules import host_names, hosts_refusal
-from volstore.core.lifecycle.placement import topology_of
-from volstore.core.lifecycle.sizes import exactly
+from volstore.core.lifecycle.disks.sizes import exactly
+from volstore.core.lifecycle.queue.placement import topology_of
 from volstore.core.nodes.declared import declared_on
 from volstore.core.nodes.rows import reported
 from volstore.core.replicas import access, room

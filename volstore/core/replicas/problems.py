@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from volstore.common.text import command_line
-from volstore.core.lifecycle.lives import volume_on
+from volstore.core.lifecycle.disks.lives import volume_on
 from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
 from volstore.core.replicas import access, check_problems, condition, cures, demand, doubt, placement
 from volstore.core.replicas.condition import BAD_DISK, CATCHING_UP, CURRENT, GONE, Condition

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from volstore.common.text import command_line
 from volstore.core.history.changes import COPY_REPLACED
-from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.disks import lives
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.nodes.rows import reported
 from volstore.core.replicas import access, disks, epochs, placement, room

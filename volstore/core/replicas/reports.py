@@ -5,8 +5,8 @@ from __future__ import annotations
 from volstore.core.acl.callers import Rights, is_node_of_all
 from volstore.core.commands import Command, Declaration
 from volstore.core.history.changes import NODE_REPORTED
-from volstore.core.lifecycle import operations
-from volstore.core.lifecycle.expanding import take_capacity
+from volstore.core.lifecycle.actions.expanding import take_capacity
+from volstore.core.lifecycle.queue import operations
 from volstore.core.quota import LOOKED_AT
 from volstore.core.replicas import disks, epochs
 from volstore.core.replicas.commands import settle_choice

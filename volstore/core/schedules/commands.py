@@ -7,9 +7,9 @@ from volstore.core.classes.rows import Schedule
 from volstore.core.classes.rules import schedule_fault
 from volstore.core.commands import Command, Declaration, in_namespace, management_only
 from volstore.core.history.changes import REQUEST, SNAPSHOT_SCHEDULE
-from volstore.core.lifecycle import snapshots
-from volstore.core.lifecycle.lives import may_change_disk
-from volstore.core.lifecycle.placement import plugin_refusal
+from volstore.core.lifecycle.actions import snapshots
+from volstore.core.lifecycle.disks.lives import may_change_disk
+from volstore.core.lifecycle.queue.placement import plugin_refusal
 from volstore.core.nodes.executors import SNAPSHOT
 from volstore.core.rules import Refusal, short
 from volstore.core.schedules import giving, running

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from itertools import islice
 
-from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.disks import lives
 from volstore.core.lifecycle.rows import is_inconsistent
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.problem import IN_TEXT, NOTICE, Problem, declare

@@ -12,7 +12,7 @@ from volstore.common.units import MAX_INT64, format_duration, parse_duration
 from volstore.core.classes.rows import Schedule
 from volstore.core.classes.rules import schedule_fault
 from volstore.core.classes.use import class_of
-from volstore.core.lifecycle.disk_rights import other_owner
+from volstore.core.lifecycle.disks.disk_rights import other_owner
 from volstore.core.schedules.rows import OFF, VolumeSchedule
 from volstore.core.state import State
 from volstore.core.store import levels

@@ -16,7 +16,8 @@ from volstore.core.classes.rows import VolumeClass
 from volstore.core.classes.use import volumes_of
 from volstore.core.events import Event, VolumeChanged
 from volstore.core.kept.rows import REVERTED
-from volstore.core.lifecycle import lives, snapshots
+from volstore.core.lifecycle.actions import snapshots
+from volstore.core.lifecycle.disks import lives
 from volstore.core.lifecycle.rows import DONE, FAILED, SECOND, VolumeOperation, VolumeSnapshot, is_inconsistent
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.problem import PROBLEM, Problem, declare

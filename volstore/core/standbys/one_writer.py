@@ -13,7 +13,7 @@ from volstore.core.claims.rows import WRITE
 from volstore.core.classes.rows import AUTOMATIC
 from volstore.core.classes.use import class_of
 from volstore.core.failover.rules import is_automatic
-from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.disks import lives
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store import levels

@@ -100,7 +100,7 @@ class Sickness(Frozen, frozen=True, kw_only=True):
     stuck: bool = False
     """The node can't give the volume up, so only a fence can free it."""
     ways: tuple[str, ...] = ()
-    """How the node reaches the storage (linux/storage_ways.py). The standbys try the same ways."""
+    """How the node reaches the storage (linux/mounts/storage_ways.py). The standbys try the same ways."""
     reach: dict[str, bool] = field(default_factory=dict)
     """For each node whose standby has tried, whether it reaches the storage."""
 

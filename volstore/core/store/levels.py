@@ -47,7 +47,7 @@ CONTROLLER_FROM_REPORTS = 9
 CLEAN_UPS_OF_COPIES = 10
 """A snapshot or clone that may have stopped halfway is cleaned up, and a failing clean-up holds up nothing else."""
 DISK_LIVES = 10
-"""A disk that is deleted and made again under its ID counts as another disk (lifecycle/lives.py)."""
+"""A disk that is deleted and made again under its ID counts as another disk (lifecycle/disks/lives.py)."""
 DISK_OWNERS = 10
 """A clone needs rights in the namespace that had the source's disk first."""
 DISK_PLACES = 10
@@ -135,7 +135,7 @@ RESTORES_KEEP_SIZES = 12
 CHECKED_IDS_OF_RESTORES = 12
 """A volume that is made from a backup can't have the ID "." or "..", like any other volume."""
 MAIN_VOLUMES = 12
-"""Each disk belongs to one of its volumes, and passes to another namespace if it is given up (lifecycle/lives.py)."""
+"""Each disk belongs to one of its volumes, and passes to another namespace if it is given up (disks/lives.py)."""
 THIN_COPIES = 12
 """Copies compare checksums and are trimmed, and a restore must fit into its pools (replicas/room.py)."""
 FIT_HOSTS = 12

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from volstore.common.text import bytes_text, command_line
 from volstore.core.facts.values import advice
-from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.disks import lives
 from volstore.core.lifecycle.rows import VolumeSnapshot
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare

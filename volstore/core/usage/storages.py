@@ -10,7 +10,8 @@ from collections.abc import Callable, Iterable, Iterator
 from operator import attrgetter
 from typing import NamedTuple
 
-from volstore.core.lifecycle import guards, lives
+from volstore.core.lifecycle import guards
+from volstore.core.lifecycle.disks import lives
 from volstore.core.lifecycle.rows import VolumeSnapshot
 from volstore.core.nodes.rows import Fingerprint
 from volstore.core.state import State

@@ -14,8 +14,11 @@ from volstore.core.classes.rows import Schedule
 from volstore.core.commands import Command, Declaration, in_namespace, management_only
 from volstore.core.facts.values import advice, protection_refusal
 from volstore.core.history.changes import BACKUP_NAME, REQUEST
-from volstore.core.lifecycle import deleting, disk_rights, guards, operations, placement, snapshots
-from volstore.core.lifecycle.lives import may_change_disk, may_write
+from volstore.core.lifecycle import guards
+from volstore.core.lifecycle.actions import deleting, snapshots
+from volstore.core.lifecycle.disks import disk_rights
+from volstore.core.lifecycle.disks.lives import may_change_disk, may_write
+from volstore.core.lifecycle.queue import operations, placement
 from volstore.core.lifecycle.rows import QUEUED, SECOND, JobOperation, VolumeOperation
 from volstore.core.quota import namespace_full
 from volstore.core.replicas import disks as replicated_disks

@@ -14,8 +14,8 @@ from volstore.core.acl.callers import MOUNT
 from volstore.core.attachments.claiming import reaches
 from volstore.core.claims.rows import WRITE
 from volstore.core.failover.rules import mount_refusal
-from volstore.core.lifecycle import operations, placement, texts
-from volstore.core.lifecycle.kinds import JobKind, NodeChoice, node_choice
+from volstore.core.lifecycle.queue import operations, placement, texts
+from volstore.core.lifecycle.queue.kinds import JobKind, NodeChoice, node_choice
 from volstore.core.lifecycle.rows import CANCELLED, FAILED, CallResult, JobOperation, VolumeOperation
 from volstore.core.nodes.rows import reported
 from volstore.core.replicas import access as copies

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.disks import lives
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volume_backups import catalogue, expiry, settings

@@ -7,7 +7,9 @@ from msgspec.structs import replace
 from volstore.common.units import MAX_INT64
 from volstore.core.classes.use import class_of
 from volstore.core.kept.commands import copy_of
-from volstore.core.lifecycle import creating, lives, names, operations, parameters, placement
+from volstore.core.lifecycle.actions import creating
+from volstore.core.lifecycle.disks import lives, names, parameters
+from volstore.core.lifecycle.queue import operations, placement
 from volstore.core.lifecycle.rows import VolumeOperation
 from volstore.core.replicas import disks as replicated_disks
 from volstore.core.replicas.rows import HOSTS

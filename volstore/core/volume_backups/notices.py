@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.disks import lives
 from volstore.core.problem import IN_TEXT, NOTICE, Problem, declare, per_namespace
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue, settings

@@ -21,9 +21,11 @@ from volstore.core.classes.rows import MANUAL
 from volstore.core.facts.values import advice, is_protected, set_facts
 from volstore.core.history.changes import FROM_BACKUP, REQUEST
 from volstore.core.kept import bin, keeping, reverting
-from volstore.core.lifecycle import deleting, names, operations, outcomes
 from volstore.core.lifecycle import rows as lifecycle_rows
-from volstore.core.lifecycle.kinds import NodeChoice
+from volstore.core.lifecycle.actions import deleting
+from volstore.core.lifecycle.disks import names
+from volstore.core.lifecycle.queue import operations, outcomes
+from volstore.core.lifecycle.queue.kinds import NodeChoice
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.replicas.room import DATA
 from volstore.core.rules import short

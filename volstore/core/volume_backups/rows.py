@@ -101,9 +101,9 @@ class Repository(Frozen, frozen=True, kw_only=True):
     """The volume's ID at the time of the last backup."""
     edition: int
     disk: tuple[str, str, int] | None = None
-    """The plugin, external ID and birth of the disk whose volume is saved here (lifecycle/lives.py). So a repository
-    follows its volume through the bin and a change of ID, and a new volume of the same ID never gets it. It is None for
-    a repository that isn't the cluster's own (ownership.py)."""
+    """The plugin, external ID and birth of the disk whose volume is saved here (lifecycle/disks/lives.py). So a
+    repository follows its volume through the bin and a change of ID, and a new volume of the same ID never gets it. It
+    is None for a repository that isn't the cluster's own (ownership.py)."""
     backups: tuple[Saved, ...] = ()
     is_made: bool = False
     """Whether the repository is known to have existed. If so, it is never made again."""

@@ -7,8 +7,10 @@ from msgspec.structs import replace
 from volstore.core.claims.holders import claims
 from volstore.core.claims.rows import Claim
 from volstore.core.history.changes import BACKUP_NAME
-from volstore.core.lifecycle import guards, lives, operations
-from volstore.core.lifecycle.kinds import NodeChoice
+from volstore.core.lifecycle import guards
+from volstore.core.lifecycle.disks import lives
+from volstore.core.lifecycle.queue import operations
+from volstore.core.lifecycle.queue.kinds import NodeChoice
 from volstore.core.lifecycle.rows import ASSIGNED, DONE, FAILED, JobOperation, VolumeOperation
 from volstore.core.rules import Refusal, short
 from volstore.core.standbys import queue

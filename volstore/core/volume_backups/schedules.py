@@ -9,7 +9,9 @@ from msgspec.structs import asdict, replace
 
 from volstore.core.events import Event, VolumeChanged
 from volstore.core.facts.rows import VolumeFacts
-from volstore.core.lifecycle import guards, lives, operations, texts
+from volstore.core.lifecycle import guards
+from volstore.core.lifecycle.disks import lives
+from volstore.core.lifecycle.queue import operations, texts
 from volstore.core.lifecycle.rows import DONE, FAILED, QUEUED, SECOND, VolumeOperation
 from volstore.core.rules import short
 from volstore.core.standbys.rows import Standby

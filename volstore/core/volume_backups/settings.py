@@ -6,8 +6,8 @@ from volstore.common.units import format_duration, parse_duration
 from volstore.core.classes.rows import Schedule, backup_pause_of
 from volstore.core.classes.use import class_of
 from volstore.core.facts.rows import facts_id
-from volstore.core.lifecycle import lives
-from volstore.core.lifecycle.disk_rights import other_owner
+from volstore.core.lifecycle.disks import lives
+from volstore.core.lifecycle.disks.disk_rights import other_owner
 from volstore.core.lifecycle.rows import SECOND
 from volstore.core.schedules.rows import OFF
 from volstore.core.state import State

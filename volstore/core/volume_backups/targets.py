@@ -8,7 +8,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from volstore.core.classes.rows import Schedule
-from volstore.core.lifecycle import operations
+from volstore.core.lifecycle.queue import operations
 from volstore.core.lifecycle.rows import DONE, FAILED, SECOND, JobOperation, VolumeOperation
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State

@@ -11,7 +11,7 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 from volstore.core.backups import pause
-from volstore.core.lifecycle import operations
+from volstore.core.lifecycle.queue import operations
 from volstore.core.lifecycle.rows import DONE, FAILED, VolumeOperation
 from volstore.core.rules import short
 from volstore.core.state import State

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from volstore.csi.serving import serve
-from volstore.linux import mountinfo
+from volstore.linux.mounts import mountinfo
 from volstore.plugins.dir.plugin import DirPlugin
 
 SOCKET = Path("/run/volstore/plugins/dir/csi.sock")

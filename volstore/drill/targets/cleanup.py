@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from volstore.linux.proc_stat import life_of
+from volstore.linux.process.proc_stat import life_of
 
 PREFIX = "volstore-drill-"
 _OWNER = "owner"

@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 
 from volstore.common.private_files import replace_private
-from volstore.linux import children
+from volstore.linux.process import children
 from volstore.node.backups.restic import MOST_FAILED_FILES
 from volstore.protocol.backup_jobs import UNRESTORED_LIST
 

@@ -8,7 +8,8 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from volstore.linux import children, mountinfo
+from volstore.linux.mounts import mountinfo
+from volstore.linux.process import children
 from volstore.protocol.backup_jobs import Catalogue
 
 _SECONDS = 15.0

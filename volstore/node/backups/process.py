@@ -23,7 +23,7 @@ from typing import IO
 
 from volstore.common.tasks import wait_for
 from volstore.linux import syscalls
-from volstore.linux.children import pidfd_open
+from volstore.linux.process.children import pidfd_open
 
 _PR_SET_PDEATHSIG = 1
 _OOM_SCORE = "500"

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from volstore.linux import children
+from volstore.linux.process import children
 from volstore.protocol.backup_jobs import NO_RESTIC, OWNERS_ATTRIBUTE, RESTIC_ATTRIBUTE
 
 OLDEST = (0, 18)

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import structlog
 
-from volstore.linux import children
+from volstore.linux.process import children
 from volstore.protocol.backup_jobs import CATALOGUE
 
 SIZE = 32 << 20

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import msgspec
 
-from volstore.linux import children
+from volstore.linux.process import children
 from volstore.node.backups.listing import Listing
 from volstore.node.backups.repository import Damaged, Repository
 from volstore.node.backups.restic import WRONG_PASSWORD, Restic, ResticFailed

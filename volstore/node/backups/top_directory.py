@@ -13,7 +13,7 @@ from functools import partial
 
 import msgspec
 
-from volstore.linux import children
+from volstore.linux.process import children
 from volstore.protocol.backup_options import matcher
 
 _SECONDS = 60.0

@@ -20,10 +20,10 @@ import msgspec
 
 from volstore.common.tasks import Supervisor, log_only
 from volstore.csi.sockets import make_room
-from volstore.linux import processes
 from volstore.linux.addresses import parse as parse_address
-from volstore.linux.compose import Project
-from volstore.linux.containers import Container
+from volstore.linux.engines.compose import Project
+from volstore.linux.engines.containers import Container
+from volstore.linux.process import processes
 from volstore.node.frontends.claimed import Claimed
 from volstore.node.frontends.claiming import RequestFailed, Update, WantedMount
 from volstore.node.frontends.mounting import Mounting

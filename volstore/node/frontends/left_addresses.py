@@ -13,7 +13,8 @@ import structlog
 
 from volstore.common.retry import Backoff, until_done
 from volstore.common.tasks import Supervisor
-from volstore.linux import addresses, children
+from volstore.linux import addresses
+from volstore.linux.process import children
 from volstore.node.holds.hold_store import Hold
 from volstore.node.holds.hold_users import Process
 

@@ -15,9 +15,9 @@ from functools import partial
 from pathlib import Path
 
 from volstore.common.tasks import Supervisor
-from volstore.linux import cgroups
-from volstore.linux.children import in_child
-from volstore.linux.write_check import write_a_block
+from volstore.linux.mounts.write_check import write_a_block
+from volstore.linux.process import cgroups
+from volstore.linux.process.children import in_child
 from volstore.node.frontends.mounting import Mounting
 from volstore.node.frontends.service_reports import Key, ServiceReports
 from volstore.node.holds import hold_users

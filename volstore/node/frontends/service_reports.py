@@ -19,7 +19,7 @@ from volstore.client import segment
 from volstore.common.retry import Backoff, until_done
 from volstore.common.tasks import Supervisor
 from volstore.csi.calls import CallFailed
-from volstore.linux.storage_ways import leads_to_storage
+from volstore.linux.mounts.storage_ways import leads_to_storage
 from volstore.node.frontends.claiming import RequestFailed
 from volstore.node.plugins.plugins import Plugins, probe
 from volstore.node.registry import Refused, Registry

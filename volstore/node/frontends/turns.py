@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 from volstore.common.tasks import Supervisor
-from volstore.linux import cgroups
+from volstore.linux.process import cgroups
 from volstore.node.frontends.claimed import Claimed
 from volstore.node.frontends.claiming import Update, WantedMount
 from volstore.node.frontends.mounting import Mounting

@@ -14,8 +14,10 @@ from pathlib import Path
 
 import structlog
 
-from volstore.linux import children, compose, containers, syscalls
-from volstore.linux.containers import Place, Running
+from volstore.linux import syscalls
+from volstore.linux.engines import compose, containers
+from volstore.linux.engines.containers import Place, Running
+from volstore.linux.process import children
 from volstore.node.holds.hold_store import Hold
 
 _DYING_SECONDS = 2.0

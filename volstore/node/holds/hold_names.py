@@ -15,8 +15,8 @@ from pathlib import Path
 import structlog
 
 from volstore.common.tasks import wait_for
-from volstore.linux.containers import Container, cgroup_of
-from volstore.linux.proc_stat import parent_of
+from volstore.linux.engines.containers import Container, cgroup_of
+from volstore.linux.process.proc_stat import parent_of
 from volstore.node.holds import hold_starters, hold_stop
 from volstore.node.holds.hold_store import RUN, Hold
 from volstore.node.holds.holds import Holds

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from volstore.linux import mount_points
-from volstore.linux.mount_points import AUTOMOUNT
+from volstore.linux.mounts import mount_points
+from volstore.linux.mounts.mount_points import AUTOMOUNT
 from volstore.node.holds import hold_containers, hold_users
 from volstore.node.holds.hold_store import Hold
 from volstore.node.holds.hold_users import Process

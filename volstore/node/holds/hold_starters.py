@@ -18,9 +18,9 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from volstore.linux import children
-from volstore.linux.containers import DOCKER, Container, cgroup_of
-from volstore.linux.proc_stat import life_of
+from volstore.linux.engines.containers import DOCKER, Container, cgroup_of
+from volstore.linux.process import children
+from volstore.linux.process.proc_stat import life_of
 
 ASK_SECONDS = 20.0
 BRIEF_SECONDS = 3.0

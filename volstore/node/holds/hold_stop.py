@@ -13,9 +13,10 @@ import socket
 from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 
-from volstore.linux import namespaces, open_files, proc_stat, processes
-from volstore.linux.containers import Container, cgroup_of, container_in
-from volstore.linux.mountinfo import MountTable
+from volstore.linux.engines.containers import Container, cgroup_of, container_in
+from volstore.linux.mounts import namespaces
+from volstore.linux.mounts.mountinfo import MountTable
+from volstore.linux.process import open_files, proc_stat, processes
 from volstore.node.holds import hold_users
 from volstore.node.holds.hold_users import Process
 

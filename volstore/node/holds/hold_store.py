@@ -15,8 +15,8 @@ import msgspec
 import structlog
 
 from volstore.common.private_files import UNFINISHED, replace_private
-from volstore.linux.compose import Project
-from volstore.linux.containers import Container
+from volstore.linux.engines.compose import Project
+from volstore.linux.engines.containers import Container
 from volstore.node.holds.hold_users import Process
 from volstore.node.reconcile.record_store import RecordStoreError
 from volstore.protocol import phrases

@@ -11,10 +11,11 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from volstore.linux import namespaces, open_files
-from volstore.linux.mountinfo import Mount, MountTable
-from volstore.linux.namespaces import Namespace
-from volstore.linux.proc_stat import life_of
+from volstore.linux.mounts import namespaces
+from volstore.linux.mounts.mountinfo import Mount, MountTable
+from volstore.linux.mounts.namespaces import Namespace
+from volstore.linux.process import open_files
+from volstore.linux.process.proc_stat import life_of
 
 _CGROUPS = "/sys/fs/cgroup/"
 

@@ -24,9 +24,9 @@ import structlog
 from msgspec.structs import replace
 
 from volstore.common.tasks import wait_for
-from volstore.linux.cgroups import remove_cgroup
-from volstore.linux.compose import Project
-from volstore.linux.containers import Container
+from volstore.linux.engines.compose import Project
+from volstore.linux.engines.containers import Container
+from volstore.linux.process.cgroups import remove_cgroup
 from volstore.node.frontends.claimed import Claimed
 from volstore.node.frontends.claiming import Claiming, RequestFailed, Update, WantedMount, wanted_by
 from volstore.node.frontends.left_addresses import LeftAddresses

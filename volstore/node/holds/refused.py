@@ -25,7 +25,7 @@ from volstore.common.private_files import replace_private
 from volstore.common.retry import Backoff, Retry
 from volstore.common.tasks import Supervisor, wait_for
 from volstore.common.text import shortened
-from volstore.linux.containers import DOCKER, PODMAN
+from volstore.linux.engines.containers import DOCKER, PODMAN
 from volstore.node.frontends.claiming import Claiming, RequestFailed, WantedMount
 from volstore.node.frontends.mounting import Mounting
 from volstore.node.holds import hold_starters

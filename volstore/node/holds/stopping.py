@@ -16,7 +16,7 @@ from collections.abc import AsyncGenerator, Collection
 import structlog
 
 from volstore.common.tasks import Supervisor
-from volstore.linux.containers import Container, cgroup_of
+from volstore.linux.engines.containers import Container, cgroup_of
 from volstore.node.frontends.claiming import RequestFailed, Update
 from volstore.node.holds import hold_containers, hold_starters, hold_stop
 from volstore.node.holds.hold_store import FSTAB, RUN, Hold

@@ -14,9 +14,9 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
-from volstore.linux.block_devices import life, number_at
-from volstore.linux.children import in_child
-from volstore.linux.mountinfo import Mount, MountTable
+from volstore.linux.devices.block_devices import life, number_at
+from volstore.linux.mounts.mountinfo import Mount, MountTable
+from volstore.linux.process.children import in_child
 from volstore.node.host import lost_devices, users
 from volstore.node.reconcile.paths import Paths
 from volstore.node.reconcile.record import Disk, Record

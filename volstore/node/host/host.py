@@ -16,10 +16,12 @@ from pathlib import Path
 
 import structlog
 
-from volstore.linux import block_devices, mountinfo, syscalls
-from volstore.linux.children import in_child, in_reused_child
-from volstore.linux.mountinfo import MountTable
-from volstore.linux.processes import SharedSearch
+from volstore.linux import syscalls
+from volstore.linux.devices import block_devices
+from volstore.linux.mounts import mountinfo
+from volstore.linux.mounts.mountinfo import MountTable
+from volstore.linux.process.children import in_child, in_reused_child
+from volstore.linux.process.processes import SharedSearch
 from volstore.node.host import disks, lost_devices, probes, users
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.reconcile.record import Disk, Record

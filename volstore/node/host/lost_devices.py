@@ -11,10 +11,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from volstore.linux import block_devices, mountinfo, namespaces, syscalls
-from volstore.linux.children import in_child
-from volstore.linux.mountinfo import Mount, MountTable
-from volstore.linux.namespaces import Namespace
+from volstore.linux import syscalls
+from volstore.linux.devices import block_devices
+from volstore.linux.mounts import mountinfo, namespaces
+from volstore.linux.mounts.mountinfo import Mount, MountTable
+from volstore.linux.mounts.namespaces import Namespace
+from volstore.linux.process.children import in_child
 from volstore.node.reconcile.paths import Paths
 from volstore.node.reconcile.record import DONE, UNDOING, Record
 

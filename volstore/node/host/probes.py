@@ -15,8 +15,8 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from volstore.linux.children import TookTooLong, ask_child
-from volstore.linux.mountinfo import Mount, MountTable
+from volstore.linux.mounts.mountinfo import Mount, MountTable
+from volstore.linux.process.children import TookTooLong, ask_child
 
 _ENDED = (errno.ENOTCONN, errno.ECONNABORTED)
 _DEAD = (*_ENDED, errno.EROFS, errno.EIO, errno.ESTALE, errno.EUCLEAN, errno.ESHUTDOWN, errno.EHOSTDOWN, errno.ENODEV)

@@ -17,7 +17,7 @@ import msgspec
 
 from volstore.common import paths
 from volstore.common.private_files import replace_private
-from volstore.linux.mountinfo import MountTable
+from volstore.linux.mounts.mountinfo import MountTable
 
 # A node's identity is an ID and a secret. Both are chosen at random at the first start, and then stored.
 

@@ -21,8 +21,10 @@ from pathlib import Path
 
 import structlog
 
-from volstore.linux import mountinfo, processes, syscalls
-from volstore.linux.children import TookTooLong, in_child, in_reused_child
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
+from volstore.linux.process import processes
+from volstore.linux.process.children import TookTooLong, in_child, in_reused_child
 from volstore.node.host import users
 from volstore.node.host.host import Host, HostRefused
 

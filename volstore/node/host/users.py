@@ -18,12 +18,15 @@ from typing import NamedTuple
 
 import structlog
 
-from volstore.linux import containers, mountinfo, namespaces, open_files, processes, syscalls
-from volstore.linux.children import in_child, in_reused_child
-from volstore.linux.mountinfo import Mount, MountTable
-from volstore.linux.namespaces import Namespace
-from volstore.linux.open_files import OpenFile, OpenFiles
-from volstore.linux.processes import named
+from volstore.linux import syscalls
+from volstore.linux.engines import containers
+from volstore.linux.mounts import mountinfo, namespaces
+from volstore.linux.mounts.mountinfo import Mount, MountTable
+from volstore.linux.mounts.namespaces import Namespace
+from volstore.linux.process import open_files, processes
+from volstore.linux.process.children import in_child, in_reused_child
+from volstore.linux.process.open_files import OpenFile, OpenFiles
+from volstore.linux.process.processes import named
 from volstore.node.reconcile.paths import NAMELESS, Paths, VolumeKey
 from volstore.node.reconcile.record import inside
 

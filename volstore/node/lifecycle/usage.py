@@ -24,8 +24,8 @@ from msgspec.structs import replace
 
 from volstore.common.text import shortened
 from volstore.csi.calls import CallFailed, Driver, secrets_in, shown
-from volstore.linux.children import TookTooLong, ask_child
-from volstore.linux.mountinfo import Mount, MountTable
+from volstore.linux.mounts.mountinfo import Mount, MountTable
+from volstore.linux.process.children import TookTooLong, ask_child
 from volstore.node.plugins.plugins import Plugin
 from volstore.node.reconcile import requests
 from volstore.node.reconcile.paths import VolumeKey

@@ -16,8 +16,8 @@ from pathlib import Path
 
 import structlog
 
-from volstore.linux import pause_notes
-from volstore.linux.freezer import Freezer
+from volstore.linux.process import pause_notes
+from volstore.linux.process.freezer import Freezer
 from volstore.node.moments.writers import Writers
 from volstore.node.work import lease_clock
 
@@ -43,7 +43,7 @@ class Paused:
 
 
 class Pauses:
-    """Makes the pauses of one node agent, one at a time. `notes` is the directory of linux/pause_notes.py."""
+    """Makes the pauses of one node agent, one at a time. `notes` is the directory of linux/process/pause_notes.py."""
 
     def __init__(self, node_id: str, notes: Path) -> None:
         self._freezer = Freezer(f"volstore-pause-{node_id[:8]}")

@@ -15,7 +15,7 @@ import structlog
 from volstore.common.tasks import wait_for
 from volstore.csi import storage_report
 from volstore.csi.calls import CallFailed, Driver
-from volstore.linux import mountinfo
+from volstore.linux.mounts import mountinfo
 from volstore.node.moments.cancelling import cancelled_by
 from volstore.node.plugins.plugins import Plugin, Plugins
 from volstore.node.reconcile.paths import VolumeKey

@@ -3,7 +3,7 @@
 restic skips a file whose timestamps are those that its last pass has seen. But a write to a mapped page that is dirty
 already sets no timestamp. So a pass may store old content with the newest timestamps, and every later pass would keep
 that content. This can only happen to a file that has changed during the pass, because all pages were clean when the
-pass began (linux/changes.py). Each such file therefore gets a new ctime after the pass.
+pass began (linux/filesystem/changes.py). Each such file therefore gets a new ctime after the pass.
 
 The surveys run in child processes, because they may hang with the storage. The node agent keeps 8 bytes for each file.
 """
@@ -22,9 +22,10 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
-from volstore.linux import children, trees
-from volstore.linux import files as kernel
-from volstore.linux.changes import Survey, Watch
+from volstore.linux.filesystem import files as kernel
+from volstore.linux.filesystem import trees
+from volstore.linux.filesystem.changes import Survey, Watch
+from volstore.linux.process import children
 from volstore.protocol.backup_options import matcher
 
 T = TypeVar("T")

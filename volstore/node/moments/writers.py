@@ -12,10 +12,11 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from volstore.linux import cgroups, containers
-from volstore.linux.containers import Running
-from volstore.linux.mountinfo import Mount
-from volstore.linux.namespaces import Namespace
+from volstore.linux.engines import containers
+from volstore.linux.engines.containers import Running
+from volstore.linux.mounts.mountinfo import Mount
+from volstore.linux.mounts.namespaces import Namespace
+from volstore.linux.process import cgroups
 from volstore.node.holds import hold_containers, hold_starters, hold_stop, hold_users
 from volstore.node.holds.hold_starters import NotAnswered
 from volstore.node.holds.hold_store import FSTAB, RUN, Hold

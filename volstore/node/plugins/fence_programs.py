@@ -13,7 +13,7 @@ import stat
 from pathlib import Path
 from typing import NamedTuple
 
-from volstore.linux import children
+from volstore.linux.process import children
 from volstore.protocol.fence_agents import no_proof
 from volstore.protocol.fence_devices import device_error, is_credential
 from volstore.protocol.work import Switch

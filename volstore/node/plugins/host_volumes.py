@@ -23,9 +23,9 @@ from msgspec.structs import replace
 from volstore.common import paths
 from volstore.common.retry import Backoff, Retry
 from volstore.common.tasks import Supervisor, wait_for
-from volstore.linux import children as programs
-from volstore.linux import mountinfo
-from volstore.linux.children import in_child
+from volstore.linux.mounts import mountinfo
+from volstore.linux.process import children as programs
+from volstore.linux.process.children import in_child
 from volstore.node.registry import Refused
 from volstore.node.work import RegistryUnavailable
 from volstore.protocol.work import HostVolume, Work

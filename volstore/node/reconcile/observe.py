@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 
 from volstore.common.text import shortened
-from volstore.linux.mountinfo import MountTable
+from volstore.linux.mounts.mountinfo import MountTable
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.reconcile.record import ABSENT, DONE, UNDOING, Record, Seen, Target
 from volstore.node.reconcile.steps import STAGING, shows_at_path

@@ -24,7 +24,7 @@ from volstore.common.retry import Retry
 from volstore.common.tasks import Supervisor, wait_for
 from volstore.csi.codes import BACKOFFS, FINAL, UNKNOWN, WAITS, classify
 from volstore.csi.codes import DONE as CERTAIN
-from volstore.linux.mountinfo import MountTable, MountWatch
+from volstore.linux.mounts.mountinfo import MountTable, MountWatch
 from volstore.node.host.dead_mounts import DeadMounts
 from volstore.node.host.host import Host
 from volstore.node.parts import COPIES_RETRY, REGISTRY_RETRY

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from volstore.linux.mountinfo import Mount
+from volstore.linux.mounts.mountinfo import Mount
 from volstore.node.reconcile.paths import VolumeKey
 
 ABSENT = "absent"

@@ -16,7 +16,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from volstore.linux.mountinfo import MountTable
+from volstore.linux.mounts.mountinfo import MountTable
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.record import ABSENT, DONE, STARTED, UNDOING, PluginFacts, Progress, Record, Seen, Target
 from volstore.node.work import is_hold

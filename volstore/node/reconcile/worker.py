@@ -15,7 +15,7 @@ import structlog
 
 from volstore.csi.calls import CallFailed
 from volstore.csi.codes import DONE, FINAL, NOT_SENT, UNKNOWN, WAITS, classify
-from volstore.linux.children import slot
+from volstore.linux.process.children import slot
 from volstore.node.host import user_path, volume_root
 from volstore.node.host.host import Host, HostRefused, NotEmpty
 from volstore.node.plugins.plugins import Plugin

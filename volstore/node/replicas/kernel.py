@@ -17,7 +17,8 @@ from pathlib import Path
 
 import msgspec
 
-from volstore.linux import block_devices, children
+from volstore.linux.devices import block_devices
+from volstore.linux.process import children
 from volstore.node.replicas import drbd
 from volstore.protocol.replica_notes import Link
 from volstore.protocol.replicas import Replica

@@ -13,7 +13,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from volstore.linux import block_devices, children
+from volstore.linux.devices import block_devices
+from volstore.linux.process import children
 from volstore.node.replicas import marks
 from volstore.protocol.copy_checks import BadArea
 

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from volstore.common.retry import Backoff, Retry
 from volstore.common.tasks import wait_for
-from volstore.linux.lock_files import locked
+from volstore.linux.filesystem.lock_files import locked
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.registry import Refused
 from volstore.node.replicas import drbd, steps

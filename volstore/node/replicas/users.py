@@ -16,12 +16,15 @@ from typing import NamedTuple
 
 import structlog
 
-from volstore.linux import containers, mountinfo, namespaces, open_files, proc_stat, syscalls
-from volstore.linux.children import ask_child, in_child
-from volstore.linux.containers import Running
-from volstore.linux.kernel_users import Device, kernel_uses
-from volstore.linux.mountinfo import Mount
-from volstore.linux.namespaces import Namespace
+from volstore.linux import syscalls
+from volstore.linux.devices.kernel_users import Device, kernel_uses
+from volstore.linux.engines import containers
+from volstore.linux.engines.containers import Running
+from volstore.linux.mounts import mountinfo, namespaces
+from volstore.linux.mounts.mountinfo import Mount
+from volstore.linux.mounts.namespaces import Namespace
+from volstore.linux.process import open_files, proc_stat
+from volstore.linux.process.children import ask_child, in_child
 from volstore.node.holds import hold_stop
 from volstore.node.holds.hold_users import Process
 from volstore.node.host.host import UNMOUNT_SECONDS

@@ -9,7 +9,8 @@ from pathlib import Path
 
 from volstore.csi.serving import Refusal
 from volstore.csi.targets import remove_target
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
 from volstore.plugins.dir import files
 from volstore.plugins.dir.capabilities import Capability
 

@@ -22,9 +22,11 @@ from typing import NamedTuple
 
 from volstore.csi import threads
 from volstore.csi.serving import Refusal
-from volstore.linux import files as kernel
-from volstore.linux import mountinfo, syscalls, trees
-from volstore.linux.changes import Watch
+from volstore.linux import syscalls
+from volstore.linux.filesystem import files as kernel
+from volstore.linux.filesystem import trees
+from volstore.linux.filesystem.changes import Watch
+from volstore.linux.mounts import mountinfo
 from volstore.plugins.dir import files, room
 from volstore.plugins.dir.room import Room
 

@@ -20,7 +20,8 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 from volstore.csi import threads
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
 from volstore.plugins.dir import trash
 
 PARTIAL = ".partial-"

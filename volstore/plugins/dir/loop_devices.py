@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from volstore.linux.loop_files import devices_of
+from volstore.linux.devices.loop_files import devices_of
 from volstore.plugins.dir import files
 
 

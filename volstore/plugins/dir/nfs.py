@@ -15,7 +15,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
 
 MOUNT_SECONDS = 60.0
 _OPTIONS = "hard,retry=0"

@@ -22,8 +22,8 @@ from volstore.csi.requests import Unsupported, confirmation, page, path_in, requ
 from volstore.csi.serving import Answer, Refusal, plugin_info
 from volstore.csi.storage_report import StorageReport
 from volstore.csi.targets import remove_target
-from volstore.linux import mountinfo
-from volstore.linux.loop_files import devices_of
+from volstore.linux.devices.loop_files import devices_of
+from volstore.linux.mounts import mountinfo
 from volstore.plugins.dir import NAME, PROPERTIES, binds, files, loop_devices, trash, volumes
 from volstore.plugins.dir.capabilities import Capability, capability_of
 from volstore.plugins.dir.local_folder import LocalFolder

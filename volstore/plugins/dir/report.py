@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from volstore.csi import threads
 from volstore.csi.storage_report import Contents, Item, StorageReport, limits_of
-from volstore.linux import files as kernel
-from volstore.linux import trees
+from volstore.linux.filesystem import files as kernel
+from volstore.linux.filesystem import trees
 from volstore.plugins.dir import files, room, trash
 from volstore.plugins.dir.shared_folder import ROOT_IS_DENIED, SharedFolder
 from volstore.plugins.dir.snapshots import Snapshots

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from volstore.common.text import bytes_text
 from volstore.csi.serving import Refusal
-from volstore.linux import files as kernel
+from volstore.linux.filesystem import files as kernel
 
 _RESERVE = 0.05
 _LARGEST_RESERVE_BYTES, _LARGEST_RESERVE_INODES = 10 * 2**30, 100_000

@@ -16,7 +16,7 @@ import click
 
 from volstore.cli_common.output import Failed, complain, echo
 from volstore.formats.toml import toml
-from volstore.linux import mountinfo
+from volstore.linux.mounts import mountinfo
 from volstore.plugins.dir import NAME, files, identity, local_folder, nfs, shared_folder
 from volstore.plugins.dir.plugin import FOLDER_KEY
 from volstore.plugins.dir.report import check_root_may_write

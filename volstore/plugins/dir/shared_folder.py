@@ -16,7 +16,7 @@ import shutil
 from pathlib import Path
 
 from volstore.csi.serving import Refusal
-from volstore.linux import mountinfo
+from volstore.linux.mounts import mountinfo
 from volstore.plugins.dir import files, nfs
 
 MARKER = ".volstore"

@@ -14,7 +14,7 @@ from concurrent.futures import Future
 from pathlib import Path
 
 from volstore.csi import threads
-from volstore.linux import trees
+from volstore.linux.filesystem import trees
 
 PREFIX = ".deleted-"
 FULL = (errno.ENOSPC, errno.EDQUOT)

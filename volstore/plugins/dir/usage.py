@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from volstore.csi import threads
-from volstore.linux import trees
+from volstore.linux.filesystem import trees
 from volstore.plugins.dir.room import Amount
 
 QUICK_SECONDS = 0.25

@@ -21,8 +21,8 @@ from msgspec.structs import replace
 
 from volstore.csi.requests import Range
 from volstore.csi.serving import Refusal
-from volstore.linux import mountinfo
-from volstore.linux.loop_files import devices_of
+from volstore.linux.devices.loop_files import devices_of
+from volstore.linux.mounts import mountinfo
 from volstore.plugins.dir import copying, files
 from volstore.plugins.dir.copying import Copied
 from volstore.plugins.dir.room import Room

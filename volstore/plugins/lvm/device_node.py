@@ -11,7 +11,8 @@ from volstore.csi import threads
 from volstore.csi.requests import Unsupported, path_in, required, rpcs
 from volstore.csi.serving import Answer, Refusal
 from volstore.csi.targets import remove_target
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
 from volstore.plugins.lvm import devices
 from volstore.plugins.lvm.file_systems import capability_of
 from volstore.plugins.lvm.group import BLOCK

@@ -11,7 +11,8 @@ from hashlib import sha256
 from pathlib import Path
 
 from volstore.csi.serving import Refusal
-from volstore.linux import block_devices, mountinfo
+from volstore.linux.devices import block_devices
+from volstore.linux.mounts import mountinfo
 from volstore.plugins.lvm import programs
 from volstore.plugins.lvm.group import BLOCK, Group
 

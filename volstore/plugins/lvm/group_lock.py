@@ -13,7 +13,7 @@ from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 
 from volstore.csi.serving import Refusal
-from volstore.linux.lock_files import locked
+from volstore.linux.filesystem.lock_files import locked
 from volstore.plugins.lvm.group import Group
 from volstore.protocol import control_socket
 from volstore.protocol.tickets import ticket_directory

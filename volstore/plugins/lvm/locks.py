@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from volstore.common.tasks import Supervisor, log_only
 from volstore.csi.serving import Refusal
-from volstore.linux.lock_files import locked
+from volstore.linux.filesystem.lock_files import locked
 
 WAIT_SECONDS = 45.0
 """A call that can't begin within this time is answered with ABORTED and the reason. Its caller repeats it."""

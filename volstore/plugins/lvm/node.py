@@ -13,7 +13,8 @@ from typing import Any
 
 from volstore.csi.requests import path_in, required, size_range
 from volstore.csi.serving import Refusal
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
 from volstore.plugins.lvm import devices, file_systems
 from volstore.plugins.lvm.controller import topology_of
 from volstore.plugins.lvm.declaration import PLAIN

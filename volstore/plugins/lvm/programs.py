@@ -1,7 +1,7 @@
 """Runs LVM's and the file systems' programs.
 
 None of them is ever killed or given a time limit: an LVM command that is cut short may leave a device suspended. Each
-inherits the lock under which it was started, so the lock outlasts the plugin (volstore/linux/lock_files.py).
+inherits the lock under which it was started, so the lock outlasts the plugin (volstore/linux/filesystem/lock_files.py).
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from collections.abc import Container, Sequence
 from pathlib import Path
 
 from volstore.csi.serving import Refusal
-from volstore.linux.children import pidfd_open
+from volstore.linux.process.children import pidfd_open
 from volstore.linux.syscalls import memory_file
 from volstore.protocol.replicas import PORTS
 

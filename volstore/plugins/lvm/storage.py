@@ -16,8 +16,8 @@ from typing import TypeVar
 
 from volstore.common.tasks import Supervisor, log_only, wait_for
 from volstore.csi.serving import Refusal
-from volstore.linux.block_devices import read_from_each
-from volstore.linux.lock_files import locked
+from volstore.linux.devices.block_devices import read_from_each
+from volstore.linux.filesystem.lock_files import locked
 from volstore.plugins.lvm import declaration, devices
 from volstore.plugins.lvm.changes import Changes
 from volstore.plugins.lvm.group import POOL, Group

@@ -8,7 +8,7 @@ from typing import Any
 from volstore.csi import threads
 from volstore.csi.requests import path_in, required
 from volstore.csi.serving import Answer, Refusal
-from volstore.linux.files import sync_file_system
+from volstore.linux.filesystem.files import sync_file_system
 from volstore.plugins.lvm import backups, devices, programs
 from volstore.plugins.lvm.group import BLOCK, COPY
 from volstore.plugins.replicated import mappings

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from volstore.csi import threads
 from volstore.csi.serving import Refusal
-from volstore.linux import block_devices
+from volstore.linux.devices import block_devices
 from volstore.plugins.lvm import devices, programs
 from volstore.plugins.lvm.group import COPY, POOL, kind_of
 

@@ -16,7 +16,8 @@ from typing import Any
 from volstore.csi import threads
 from volstore.csi.requests import path_in, size_range
 from volstore.csi.serving import Answer, Refusal
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import syscalls
+from volstore.linux.mounts import mountinfo
 from volstore.plugins.lvm import devices, file_systems
 from volstore.plugins.lvm.device_node import DeviceNode, check_unpublished
 from volstore.plugins.lvm.file_systems import Capability, capability_of

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from volstore.csi.serving import Refusal
-from volstore.linux.lock_files import locked
+from volstore.linux.filesystem.lock_files import locked
 from volstore.plugins.lvm import declaration, devices
 from volstore.plugins.lvm.group import POOL, Group
 from volstore.plugins.lvm.locks import Locks

@@ -7,8 +7,8 @@ import shutil
 from pathlib import Path
 
 from volstore.csi.serving import Refusal
-from volstore.linux.files import sync_file_system
-from volstore.linux.loop_files import devices_of
+from volstore.linux.devices.loop_files import devices_of
+from volstore.linux.filesystem.files import sync_file_system
 from volstore.plugins.lvm import programs
 from volstore.plugins.lvm.space import size_in_words
 

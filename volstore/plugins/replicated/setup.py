@@ -17,7 +17,7 @@ from volstore.cli_common.output import Failed, complain, echo
 from volstore.common.units import parse_size
 from volstore.csi.serving import Refusal
 from volstore.formats.toml import toml
-from volstore.linux.lock_files import locked
+from volstore.linux.filesystem.lock_files import locked
 from volstore.plugins.lvm import declaration, programs
 from volstore.plugins.lvm import group as groups
 from volstore.plugins.lvm.group import COPY, METADATA_SIZE, POOL, Group

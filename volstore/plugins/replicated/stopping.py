@@ -7,8 +7,8 @@ from pathlib import Path
 from urllib.parse import unquote
 
 from volstore.csi.serving import Refusal
-from volstore.linux.lock_files import locked
-from volstore.linux.loop_files import devices_of
+from volstore.linux.devices.loop_files import devices_of
+from volstore.linux.filesystem.lock_files import locked
 from volstore.plugins.lvm import devices, programs
 from volstore.plugins.replicated import mappings
 from volstore.plugins.replicated.pool import GROUP_LOCK

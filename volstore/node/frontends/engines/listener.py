@@ -18,7 +18,7 @@ from typing import Any
 
 from volstore.common.tasks import Supervisor, log_only
 from volstore.csi.sockets import make_room
-from volstore.linux import processes
+from volstore.linux.process import processes
 from volstore.node.frontends.claiming import RequestFailed
 
 LONGEST_BODY = 64 * 1024

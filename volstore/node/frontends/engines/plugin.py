@@ -15,8 +15,8 @@ from volstore.client import segment
 from volstore.common.tasks import Supervisor
 from volstore.common.text import bytes_text
 from volstore.common.units import parse_size
-from volstore.linux import mountinfo
-from volstore.linux.containers import DOCKER, PODMAN
+from volstore.linux.engines.containers import DOCKER, PODMAN
+from volstore.linux.mounts import mountinfo
 from volstore.node.frontends.claiming import RequestFailed, WantedMount
 from volstore.node.frontends.engines import listener
 from volstore.node.frontends.engines.listener import EngineRequest, Listening, NoAnswer

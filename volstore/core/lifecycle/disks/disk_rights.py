@@ -1,0 +1,59 @@
+"""Says who may copy a disk, and who may have snapshots taken of it.
+
+Any namespace can register any external ID, so the rights in a volume's own namespace prove nothing about its disk.
+Every command that leads to a copy asks here, and every command that changes or destroys a disk asks
+`lives.may_change_disk`. tests/core/test_disk_rights.py goes through all commands.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from volstore.core.acl.callers import MOUNT, WRITE_VOLUME
+from volstore.core.acl.rights import Acl
+from volstore.core.lifecycle.disks import lives
+from volstore.core.state import State
+from volstore.core.store import levels
+from volstore.core.volumes.rows import Volume
+from volstore.protocol.volume_facts import SCHEDULE
+
+
+def other_owner(state: State, volume: Volume) -> str:
+    """The namespace that owns the volume's disk, if that namespace exists and isn't the volume's own. The volume
+    needn't be registered."""
+    owner = lives.owner(state, volume.plugin_id, volume.external_id) if volume.external_id else ""
+    return owner if owner != volume.namespace and state.namespace(owner) is not None else ""
+
+
+def may_copy(state: State, acl: Acl, given: Volume) -> bool:
+    """Whether the ACL lets a create copy its source. To copy from another namespace, the caller needs the right to
+    mount there. A request with a class names no plugin, so its source is looked for under every plugin."""
+    if not (given.snapshot_id or given.clone_id):
+        return True
+    owners: set[str] = set()
+    for plugin_id in state.plugin_rows():
+        if given.plugin_id in ("", plugin_id):
+            if (snapshot := state.lifecycle.snapshot(plugin_id, given.snapshot_id)) is not None:
+                owners.add(snapshot.namespace)
+            if given.clone_id:
+                owners |= _having_a_say(state, given.namespace, plugin_id, given.clone_id)
+    return all(acl.allows(MOUNT, namespace) for namespace in owners - {given.namespace})
+
+
+def _having_a_say(state: State, namespace: str, plugin_id: str, external_id: str) -> set[str]:
+    """The namespaces in which rights are needed to clone this disk into `namespace`."""
+    disk = plugin_id, external_id
+    owner = lives.owner(state, *disk) if state.has(levels.DISK_OWNERS) else ""
+    if owner == namespace and state.has(levels.OWNERS_ON_EVERY_WAY):
+        return set()
+    rows = state.first_on_disk(*disk), state.lifecycle.disks.get(disk)
+    return {owner, *(row.namespace for row in rows if row is not None)} - {""}
+
+
+def may_set_facts(state: State, acl: Acl, volume: Volume, changed: Mapping[str, str]) -> bool:
+    """Whether the owner of the volume's disk lets the ACL change these facts. A schedule takes snapshots, so it needs
+    the same right as a snapshot."""
+    if SCHEDULE.name not in changed or not state.has(levels.OWNERS_ON_EVERY_WAY):
+        return True
+    owner = other_owner(state, volume)
+    return not owner or acl.allows(WRITE_VOLUME, owner)

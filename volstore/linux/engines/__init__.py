@@ -1,0 +1,1 @@
+"""Finds and stops the containers of Docker, Compose and podman."""

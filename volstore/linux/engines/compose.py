@@ -1,0 +1,75 @@
+"""Finds the containers of a Compose project without asking Docker, and keeps Docker from starting them at a boot.
+
+A container without a volume belongs to its project only by a label. That label is needed when Docker can't answer:
+while it hangs, and at a boot before it has started. So this file reads Docker's own record of each container, which
+only root can do.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Collection, Mapping
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from volstore.common.private_files import replace_private
+from volstore.linux.engines import containers
+from volstore.linux.engines.containers import Container, Place, Running
+
+PROJECT_LABEL, SERVICE_LABEL = "com.docker.compose.project", "com.docker.compose.service"
+ONE_OFF_LABEL = "com.docker.compose.oneoff"
+_RECORD = "config.v2.json"
+
+
+class Project(NamedTuple):
+    """A Compose project.
+
+    - `parts` are the only ones of Compose's services that count, if the command names any. Another `volstore run` may
+      start the others.
+    - `volumes` are the volumes that the containers get through `driver: volstore`.
+    - `records` is the directory in which Docker has its containers' records.
+    """
+
+    name: str
+    parts: tuple[str, ...] = ()
+    volumes: tuple[str, ...] = ()
+    records: str = "/var/lib/docker/containers"
+
+    def has(self, labels: Mapping[str, str]) -> bool:
+        """Return whether a container with these labels belongs to the project. An image that Compose has built
+        passes the project's label on to any container, so that label alone isn't enough."""
+        if labels.keys().isdisjoint((ONE_OFF_LABEL, "com.docker.compose.container-number")):
+            return False
+        return labels.get(PROJECT_LABEL) == self.name and (not self.parts or labels.get(SERVICE_LABEL) in self.parts)
+
+
+def _record_of_member(project: Project, container_id: str) -> dict[str, Any] | None:
+    # The container may be podman's or have been removed, or this user isn't root.
+    with contextlib.suppress(OSError, ValueError, LookupError):
+        record: dict[str, Any] = json.loads(Path(project.records, container_id, _RECORD).read_bytes())
+        if project.has(record["Config"]["Labels"] or {}):
+            return record
+    return None
+
+
+def running(project: Project | None, *places: Place, known: Collection[Container] = ()) -> list[Running]:
+    """Return the running containers that belong to the project, or use any of the places. The containers in `known`
+    count in any case."""
+    if project is None:
+        return containers.using(*places, also=(lambda each: each in known) if known else None)
+    return containers.using(*places, also=lambda each: each in known or _record_of_member(project, each.id) is not None)
+
+
+def keep_down(project: Project) -> None:
+    """Keep a Docker that isn't running from starting the project's containers when it comes back. Raises OSError.
+
+    Docker applies restart policies only to containers that it has started before. This clears that mark, and Docker
+    sets the mark again at the container's next start.
+    """
+    if containers.docker_daemon() is not None:
+        return
+    for file in Path(project.records).glob(f"*/{_RECORD}"):
+        record = _record_of_member(project, file.parent.name)
+        if record is not None and record.get("HasBeenStartedBefore"):
+            replace_private(file, json.dumps(record | {"HasBeenStartedBefore": False}).encode())

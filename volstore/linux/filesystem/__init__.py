@@ -1,0 +1,1 @@
+"""Walks over a volume's files, notices changes to them, and locks files."""
