@@ -1,36 +1,28 @@
 """The replicated state machine: applies committed commands and returns their outcomes. No I/O.
 
-Every applied command moves the FSM's index by one, including refused ones. A command with a known Idempotency-Key gets
-the remembered outcome. An applier checks everything before it changes anything, so a refusal changes only the index and
-log time.
+The state is the result of all commands in the log, in their order. Each command has an *applier*, such as those for
+register and deregister in volumes/commands.py, and other features then react to its events (reactions.py).
+
+Every applied command moves the state's index by one, including refused ones. The rows that the command changes and its
+outcome are stamped with that index. A command with a known Idempotency-Key gets the remembered outcome. An applier
+checks everything before it changes anything, so a refusal changes only the index and log time.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from volstore.core import codec
+from volstore.core import codec, reactions
 from volstore.core.acl.callers import PERMISSION_DENIED, TOKEN_NOT_FOUND, rights_of
 from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.codec import Stamped
 from volstore.core.commands import DECLARATIONS, level_of, may
 from volstore.core.events import Event
-from volstore.core.group_locks import granting
-from volstore.core.history import failures
-from volstore.core.kept import bin, keeping, older_disks
-from volstore.core.lifecycle.disks import owners
-from volstore.core.nodes.commands import end_drains
-from volstore.core.replicas import following as replicas
-from volstore.core.replicas import hand_over
 from volstore.core.rules import Refusal, Result
-from volstore.core.schedules import running as schedules
-from volstore.core.standbys import queue
 from volstore.core.state import State
-from volstore.core.store import levels
 from volstore.core.store.levels import LEVEL
 from volstore.core.store.outcomes import CAPACITY, Idempotency, Outcome, encode_outcome
 from volstore.core.store.snapshot import Captured
-from volstore.core.volume_backups import schedules as backup_schedules
 
 
 class Fsm:
@@ -79,23 +71,12 @@ class Fsm:
         self.load(chunks)()
 
 
-def _raise_level(state: State, level: int) -> None:
-    had_kept_volumes, had_main_volumes = state.has(levels.KEPT_VOLUMES), state.has(levels.MAIN_VOLUMES)
-    if state.level < levels.THIN_COPIES <= level:
-        replicas.follow_upgrade(state)
-    state.level = level
-    if state.has(levels.KEPT_VOLUMES) and not had_kept_volumes:
-        older_disks.follow_upgrade(state)
-    if state.has(levels.MAIN_VOLUMES) and not had_main_volumes:
-        owners.follow_upgrade(state)
-
-
 def apply(state: State, stamped: Stamped) -> Outcome:
     """Apply one command to `state`."""
     command, declared = stamped.command, DECLARATIONS[type(stamped.command)]
-    state.advance(stamped.time if type(command) is not AdvanceTime else 0)
+    state.advance(stamped.time if type(command) is not AdvanceTime else 0)  # This moves `state.index` by one.
     if state.level < LEVEL and (level := level_of(command)) > state.level:
-        _raise_level(state, level)
+        reactions.raise_level(state, level)
     state.recorder.begin(stamped.caller, declared.cause)
     state.outcomes.forget_expired(state.log_time)
     state.upload.forget_expired(state.log_time)
@@ -114,34 +95,7 @@ def apply(state: State, stamped: Stamped) -> Outcome:
             return _refused(state, _TOO_MANY_KEYS)
     earlier_events = state.event_count()
     result = declared.apply(state, command)
-    if state.draining.left:
-        end_drains(state)
-    if state.successor is not None:
-        if state.successor.has(levels.MAIN_VOLUMES):
-            owners.follow_upgrade(state.successor)  # The backup may be that of an earlier release.
-        queue.follow_all(state.successor)
-        schedules.follow_restore(state.successor)
-        granting.keep(state, state.successor)
-        replicas.follow(state.successor, state.successor.events_from(0))
-    else:
-        if state.lifecycle.disks.rows or state.volume_backups.targets.rows:
-            owners.follow(state, state.events_from(earlier_events))
-        if state.volume_backups.is_used:
-            backup_schedules.follow(state, earlier_events)
-        if state.tickets.rows:
-            granting.follow(state)
-        if state.kept.rows or state.held_names.rows:
-            keeping.follow_registers(state, state.events_from(earlier_events))
-            bin.follow_deletes(state, state.events_from(earlier_events))
-        if state.standbys.rows.rows or state.standbys.services.rows:
-            hand_over.follow(state)
-            queue.follow(state, state.events_from(earlier_events))
-        if state.classes.rows or state.schedules.rows:
-            schedules.follow(state, state.events_from(earlier_events))
-        if state.replicas.used:
-            replicas.follow(state, state.events_from(earlier_events))
-        if state.attachments.used:
-            failures.follow(state, state.events_from(earlier_events))
+    reactions.after_command(state, earlier_events)
     if result is None:
         outcome = Outcome(state.index)
     elif isinstance(result, Result):

@@ -19,7 +19,8 @@ from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.claims.rows import WRITE
 from volstore.core.legacy.commands import RegisterVolumesV1
 from volstore.core.legacy.fall_backs import ClaimVolumeV3, RegisterVolumesV2, RegisterVolumesV3
-from volstore.core.volumes.commands import RegisterVolumes, check_merge, size
+from volstore.core.volumes.commands import RegisterVolumes
+from volstore.core.volumes.merging import check_merge
 from volstore.core.volumes.rows import (
     REDACTED,
     Capability,
@@ -30,6 +31,7 @@ from volstore.core.volumes.rows import (
     Volume,
     dates,
 )
+from volstore.core.volumes.validation import size
 
 WRITER = Capability("single-node-writer", "file-system")
 READER = Capability("multi-node-reader-only", "file-system")

@@ -9,7 +9,8 @@ from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import WRITE
 from volstore.core.lifecycle.commands import DeleteVolume
-from volstore.core.volumes.commands import RegisterVolumes, moves_kept_secrets
+from volstore.core.volumes.commands import RegisterVolumes
+from volstore.core.volumes.merging import moves_kept_secrets
 from volstore.core.volumes.rows import REDACTED, Capability, MountOptions, Topology, TopologyRequest
 
 KEY, ONE, MANY = ("default", "v"), "single-node-writer", "multi-node-multi-writer"

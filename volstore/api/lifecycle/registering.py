@@ -30,7 +30,8 @@ from volstore.core.rules import Refusal, operations_in, quoted
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.errors import ApiError
-from volstore.core.volumes.commands import RegisterVolumes, Registration, rewriting_refusal, stated_capacity
+from volstore.core.volumes.commands import RegisterVolumes, Registration, rewriting_refusal
+from volstore.core.volumes.merging import stated_capacity
 from volstore.core.volumes.rows import REDACTED, Key, Volume
 from volstore.http import toolkit as http
 

@@ -14,8 +14,8 @@ from volstore.core.lifecycle.rows import VolumeOperation
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volume_backups import catalogue, jobs, ownership, restoring, saving, settings
-from volstore.core.volumes.commands import modes_and_capabilities
 from volstore.core.volumes.rows import Volume
+from volstore.core.volumes.validation import modes_and_capabilities
 from volstore.protocol import backup_jobs
 from volstore.protocol.backup_jobs import Check, Prune, Restore, Save, Setup, Source
 from volstore.protocol.volume_facts import BACKUP_PAUSE, CLASS, NEVER_PAUSE, for_the_api

@@ -32,15 +32,11 @@ from volstore.core.lifecycle.commands import MOST
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
-from volstore.core.volumes.commands import (
-    DeregisterVolume,
-    RegisterVolumes,
-    check_merge,
-    merge_form_refusal,
-    rewriting_refusal,
-)
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes, rewriting_refusal
+from volstore.core.volumes.merging import check_merge
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
+from volstore.core.volumes.validation import merge_form_refusal
 from volstore.core.wording import with_cure_for_plugin
 from volstore.formats.hcl import volume_file
 from volstore.http import toolkit as http

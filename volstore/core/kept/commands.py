@@ -26,8 +26,8 @@ from volstore.core.quota import namespace_full
 from volstore.core.rules import Refusal, Result, operations_begun, quoted, short
 from volstore.core.state import State
 from volstore.core.store import levels
-from volstore.core.volumes.commands import merge_form_refusal, modes_and_capabilities
 from volstore.core.volumes.rows import Volume
+from volstore.core.volumes.validation import merge_form_refusal, modes_and_capabilities
 from volstore.protocol.refusals import VOLUME_EXISTS
 
 # Kept volumes.

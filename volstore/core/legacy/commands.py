@@ -34,8 +34,8 @@ from volstore.core.nodes.rows import Node, ReportedNode
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 from volstore.core.store.frozen import NOTHING
-from volstore.core.volumes.commands import bytes_refusal, modes_and_capabilities, shape_refusal
 from volstore.core.volumes.rows import ACCESS_MODES, Volume
+from volstore.core.volumes.validation import bytes_refusal, modes_and_capabilities, shape_refusal
 
 
 def _retire(

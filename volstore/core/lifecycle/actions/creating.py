@@ -29,8 +29,10 @@ from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.frozen import NOTHING
-from volstore.core.volumes.commands import RegisterVolumes, merge_form_refusal, put_volume
+from volstore.core.volumes.commands import RegisterVolumes
+from volstore.core.volumes.merging import put_volume
 from volstore.core.volumes.rows import ACCESS_MODES_TODAY, REDACTED, Topology, TopologyRequest, Volume
+from volstore.core.volumes.validation import merge_form_refusal
 from volstore.protocol import refusals
 
 _MOST_PLACES = 32

@@ -22,8 +22,8 @@ from volstore.core.replicas.placement import growth_refusal
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.core.store import levels
-from volstore.core.volumes.commands import UNITS
 from volstore.core.volumes.rows import Capability, Volume, dated
+from volstore.core.volumes.validation import UNITS
 
 UNSUPPORTED = "expand is not implemented by this controller plugin"
 _SHARING = 100

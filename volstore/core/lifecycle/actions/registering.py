@@ -18,7 +18,8 @@ from volstore.core.nodes.executors import EXPAND, advertises
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store import levels
-from volstore.core.volumes.commands import Registration, check_merge, merge_volumes, stated_capacity
+from volstore.core.volumes.commands import Registration, merge_volumes
+from volstore.core.volumes.merging import check_merge, stated_capacity
 from volstore.core.volumes.rows import Volume
 
 

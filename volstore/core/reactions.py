@@ -1,0 +1,67 @@
+"""Lets each feature react to the events of a command, so that no command has to know the other features.
+
+A reaction also sees the events of the reactions before it. So their order is a part of each released command's effect.
+"""
+
+from __future__ import annotations
+
+from volstore.core.group_locks import granting
+from volstore.core.history import failures
+from volstore.core.kept import bin, keeping, older_disks
+from volstore.core.lifecycle.disks import owners
+from volstore.core.nodes.commands import end_drains
+from volstore.core.replicas import following as replicas
+from volstore.core.replicas import hand_over
+from volstore.core.schedules import running as schedules
+from volstore.core.standbys import queue
+from volstore.core.state import State
+from volstore.core.store import levels
+from volstore.core.volume_backups import schedules as backup_schedules
+
+
+def after_command(state: State, earlier_events: int) -> None:
+    """Run the reactions to a command. The state had `earlier_events` events before the command was applied."""
+    if state.draining.left:
+        end_drains(state)
+    if state.successor is not None:
+        _after_restore(state, state.successor)
+        return
+    if state.lifecycle.disks.rows or state.volume_backups.targets.rows:
+        owners.follow(state, state.events_from(earlier_events))
+    if state.volume_backups.is_used:
+        backup_schedules.follow(state, earlier_events)
+    if state.tickets.rows:
+        granting.follow(state)
+    if state.kept.rows or state.held_names.rows:
+        keeping.follow_registers(state, state.events_from(earlier_events))
+        bin.follow_deletes(state, state.events_from(earlier_events))
+    if state.standbys.rows.rows or state.standbys.services.rows:
+        hand_over.follow(state)
+        queue.follow(state, state.events_from(earlier_events))
+    if state.classes.rows or state.schedules.rows:
+        schedules.follow(state, state.events_from(earlier_events))
+    if state.replicas.used:
+        replicas.follow(state, state.events_from(earlier_events))
+    if state.attachments.used:
+        failures.follow(state, state.events_from(earlier_events))
+
+
+def _after_restore(state: State, restored: State) -> None:
+    if restored.has(levels.MAIN_VOLUMES):
+        owners.follow_upgrade(restored)  # The backup may be that of an earlier release.
+    queue.follow_all(restored)
+    schedules.follow_restore(restored)
+    granting.keep(state, restored)
+    replicas.follow(restored, restored.events_from(0))
+
+
+def raise_level(state: State, level: int) -> None:
+    """Raise the state's feature level, and let the features that begin at that level catch up with the state."""
+    had_kept_volumes, had_main_volumes = state.has(levels.KEPT_VOLUMES), state.has(levels.MAIN_VOLUMES)
+    if state.level < levels.THIN_COPIES <= level:
+        replicas.follow_upgrade(state)
+    state.level = level
+    if state.has(levels.KEPT_VOLUMES) and not had_kept_volumes:
+        older_disks.follow_upgrade(state)
+    if state.has(levels.MAIN_VOLUMES) and not had_main_volumes:
+        owners.follow_upgrade(state)
