@@ -6,8 +6,10 @@ import atexit
 import shutil
 import subprocess
 import tempfile
+import tomllib
 from functools import cache
 from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 
@@ -16,20 +18,30 @@ from volstore.core.store.levels import LEVEL
 
 HERE = Path(__file__).parents[2]
 
-RELEASED_LEVELS = {
-    "a31797f": 1,
-    "1db1853f": 8,
-    "cc3796d3": 9,
-    "91cd7c68": 10,
-    "9c88811d": 11,
-    "3325e9e6": 12,
-}
-"""The commit and the feature level of each release, oldest first."""
-FIRST_RELEASE, *_, LAST_RELEASE = RELEASED_LEVELS
-OLDER_RELEASES = [commit for commit, level in RELEASED_LEVELS.items() if level < LEVEL]
+
+class Release(NamedTuple):
+    version: str
+    commit: str
+    level: int
+
+
+RELEASES = (
+    Release("0.1.0", "a31797f", 1),
+    Release("0.1.1", "1db1853f", 8),
+    Release("0.2.0", "cc3796d3", 9),
+    Release("0.3.0", "91cd7c68", 10),
+    Release("0.4.0", "9c88811d", 11),
+    Release("0.5.0", "3325e9e6", 12),
+)
+"""All releases, oldest first. A release may have the same feature level as its predecessor."""
+VERSION = tomllib.loads((HERE / "pyproject.toml").read_text())["project"]["version"]
+FIRST_RELEASE, LAST_RELEASE = RELEASES[0].commit, RELEASES[-1].commit
+OLDER_RELEASES = [one.commit for one in RELEASES if one.version != VERSION]
 """The releases from which this tree is an upgrade. The last release is left out while this tree is that release."""
-OPEN_LEVEL = max(LEVEL, RELEASED_LEVELS[LAST_RELEASE] + 1)
-"""The level that a new command or fact gets. It is above LEVEL while this tree is the last release."""
+OF_THIS_LEVEL = [one.commit for one in RELEASES if one.commit in OLDER_RELEASES and one.level == LEVEL]
+"""The older releases to which an owner can go back from this tree."""
+OPEN_LEVEL = max(LEVEL, RELEASES[-1].level + 1)
+"""The level that a new command or fact gets. It is above LEVEL while this tree has the last release's level."""
 
 _OFTEN = {"cluster/member/applier.py": [("MARK_EVERY = 1024", "MARK_EVERY = 16")]}
 """Members compare their states every few entries: a difference between builds can't hide in a short test."""
@@ -88,6 +100,13 @@ def this_build() -> Path:
 @cache
 def next_build() -> Path:
     return _copy(_OFTEN, _NEXT)
+
+
+@cache
+def mended_build() -> Path:
+    """This tree with a mend that needs no new level. It stands in for a later release of this tree's level."""
+    mend = {"volstore/server/leader/duties.py": [("\nSWEEP_EVERY = ", "\nSWEEP_EVERY = 0.5 * ")]}
+    return _copy(_OFTEN, mend)
 
 
 def at_the_open_level() -> Path:

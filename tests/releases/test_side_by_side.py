@@ -11,6 +11,7 @@ import pytest
 
 from tests.csi.world import needs_root
 from tests.csi.world import until as wait_until
+from tests.process import builds
 from tests.process.agents import PLUGIN, digests_agree, get, until, volume
 from tests.process.builds import FIRST_RELEASE, LAST_RELEASE, OLDER_RELEASES, release, this_build, with_a_new_fact
 from tests.process.clusters import calm, loaded, more, quiet, registered
@@ -147,9 +148,8 @@ def wait_until_measured(node, tree):
 
 
 @contextmanager
-def a_live_mount(servers, commit):
+def a_live_mount(servers, commit, old, new):
     """A volume stays mounted and is written while the block upgrades the servers, and then its node is upgraded."""
-    old, new = release(commit), this_build()
     with live_node([server.url for server in servers]) as node:
         node.start(old)
         node.mount(old)
@@ -170,33 +170,38 @@ def a_live_mount(servers, commit):
         node.done(old, f"unmount {node.socket} live")
 
 
+async def turn_in_order(session, servers, load, order, old, new):
+    """Restart each server in `order` as the other build. After each restart, each build leads the other."""
+    for server in order:
+        await quiet(load, server)
+        assert await asyncio.to_thread(server.stop) == 0
+        with calm(load):
+            await started(session, servers, server, new if server.tree == old else old)
+        load.dead.discard(server.name)
+        for leading in (server, servers[-1]):
+            await lead(session, leading)
+            await more(load, 20)
+            for asked in servers:
+                await serves_claims(session, asked, "claimed")
+
+
+async def lead(session, server):
+    if (await get(session, f"{server.url}/v1/status/leader"))[1] != server.raft:
+        async with session.put(f"{server.url}/v1/operator/raft/transfer-leadership?id={server.name}") as answer:
+            assert answer.status == 200, await answer.text()
+
+
 @needs_root
 @pytest.mark.slow
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("commit", [commit for commit in OLDER_RELEASES if commit != FIRST_RELEASE])
+@pytest.mark.parametrize("commit", [one for one in OLDER_RELEASES if one not in (FIRST_RELEASE, *builds.OF_THIS_LEVEL)])
 async def test_a_rolling_upgrade_fails_no_write_keeps_mounts_and_changes_no_output(commit, tmp_path):
     old, new = release(commit), this_build()
     async with cluster(tmp_path, old, 3) as (servers, session):
-
-        async def lead(server):
-            if (await get(session, f"{server.url}/v1/status/leader"))[1] != server.raft:
-                async with session.put(f"{server.url}/v1/operator/raft/transfer-leadership?id={server.name}") as answer:
-                    assert answer.status == 200, await answer.text()
-
-        with a_live_mount(servers, commit):
+        with a_live_mount(servers, commit, old, new):
             async with loaded(session, servers) as load:
-                first, _, last = servers
-                for server in (first, first, *servers):  # The first one goes back once: the cluster is still mixed.
-                    await quiet(load, server)
-                    assert await asyncio.to_thread(server.stop) == 0
-                    with calm(load):
-                        await started(session, servers, server, new if server.tree == old else old)
-                    load.dead.discard(server.name)
-                    for leading in (server, last):  # Each build leads the other.
-                        await lead(leading)
-                        await more(load, 20)
-                        for asked in servers:
-                            await serves_claims(session, asked, "claimed")
+                first = servers[0]  # It goes back once, while the cluster is still mixed.
+                await turn_in_order(session, servers, load, (first, first, *servers), old, new)
                 adopted = f"feature_level={LEVEL}"
                 await until(lambda: any(adopted in one.output() for one in servers), what="the new level")
         assert load.failed == []
@@ -209,6 +214,29 @@ async def test_a_rolling_upgrade_fails_no_write_keeps_mounts_and_changes_no_outp
         first.start()
         assert await asyncio.to_thread(first.process.wait, 120) == 1
         assert f"feature level {LEVEL}" in first.output()[-2000:]
+
+
+@needs_root
+@pytest.mark.slow
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("commit", builds.OF_THIS_LEVEL or ["this build"])
+async def test_an_upgrade_within_one_level_can_be_undone_on_every_server_and_node(commit, tmp_path):
+    """While no release has this tree's level, this tree is the older build, and a mended copy is the newer build."""
+    old, new = (release(commit), this_build()) if builds.OF_THIS_LEVEL else (this_build(), builds.mended_build())
+    async with cluster(tmp_path, old, 3) as (servers, session):
+        with live_node([server.url for server in servers]) as node:
+            node.start(new)
+            node.mount(new)
+            with node.writing():
+                async with loaded(session, servers) as load:
+                    await turn_in_order(session, servers, load, (*servers, *servers), old, new)  # up, and back
+                node.start(old)
+            node.done(old, f"unmount {node.socket} live")
+        assert [server.tree for server in servers] == [old] * 3
+        assert load.failed == []
+        await digests_agree(session, servers)
+        for server in servers:
+            assert load.acknowledged <= await registered(session, server)
 
 
 @pytest.mark.timeout(900)

@@ -7,6 +7,7 @@ level (`commands.Declaration`). The state's bytes change only once such a comman
 and the byte after a snapshot's magic, is the level that a member needs to read it. A member of a lower level stops, and
 says why.
 
+Only a change to what servers store, apply or send each other needs a new level, so several releases can share a level.
 Members from level FLOOR on run side by side. The leader writes its level into the log once every member has it
 (`AdoptLevel`), so a member that is away holds nothing back from then on.
 """
