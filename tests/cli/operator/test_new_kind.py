@@ -1,4 +1,4 @@
-"""A new kind of problem takes a declaration and a check, as CONTRIBUTING.md shows them, and then shows everywhere."""
+"""A new kind of problem takes a declaration and a check, as docs/recipes.md shows them, and then shows everywhere."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from volstore.core import problem
 from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery
 
-GUIDE = Path(__file__).parents[3] / "CONTRIBUTING.md"
+GUIDE = Path(__file__).parents[3] / "docs/recipes.md"
 
 
 @pytest.fixture(params=[problem.PROBLEM, problem.NOTICE])

@@ -1,10 +1,10 @@
-"""The commands and the rules of earlier releases. Nothing here decides what a fully upgraded cluster does.
+"""The commands and a few rules of earlier releases. Nothing here decides what a fully upgraded cluster does.
 
 commands.py has the commands that only old logs hold. fall_backs.py has those that a server still proposes in place of a
 live command while another member runs an earlier release. Only the decoder (codec.py) imports these two files. The live
 command has the plain name, and its predecessors end in V1, V2 and so on. The log stores only a command's tag, so a
 class may be renamed.
 
-Each other file has the old rules of one subject. A live applier calls an old rule at its top, while the cluster lacks
-the level of the new rule (store/levels.py).
+Each other file has the old rules of one subject. Most old rules are not here, but in the live appliers, which choose
+between an old and a new rule with `state.has` (store/levels.py).
 """
