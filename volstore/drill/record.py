@@ -172,6 +172,7 @@ class Result:
     events: list[Event]
     outages: list[Outage]
     checks: list[Check]
+    absences: list[Absence] = field(default_factory=list)
 
     @property
     def passed(self) -> bool:

@@ -136,6 +136,7 @@ def conclude(
         requests=load.requests,
         events=events,
         outages=found,
+        absences=list(load.absences),
         checks=[*checks, healthy_again(recoveries), carried_out(ended_early)],
     )
 

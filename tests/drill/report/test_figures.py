@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import math
 from dataclasses import replace
+from html import unescape
 from itertools import pairwise
 
 import pytest
@@ -13,8 +14,8 @@ from hypothesis import strategies as st
 
 from tests.drill.recorded import recorded
 from tests.drill.results import failed, nothing
-from volstore.drill.record import Event, Kind, Outage, Outcome, Request
-from volstore.drill.report import summary
+from volstore.drill.record import Absence, Event, Kind, Outage, Outcome, Request
+from volstore.drill.report import html, markdown, summary
 from volstore.drill.report.figures import (
     Span,
     by_fault,
@@ -26,12 +27,33 @@ from volstore.drill.report.figures import (
     percentile,
     series,
     span,
+    why_refused,
 )
 from volstore.drill.report.markup import Scale, area, clock_ticks, columns, line, ticks
 
 
 def request(number: int, start: float, took: float, outcome: Outcome = Outcome.DONE) -> Request:
     return Request(number, 1, "s1", Kind.REGISTER, "v", start, start + took, outcome)
+
+
+def test_each_refusal_is_counted_under_its_reason() -> None:
+    def refused(start: float, **changes: object) -> Request:
+        return replace(request(1, start, 0.1, Outcome.REFUSED), **changes)
+
+    requests = [refused(5), refused(6, status=503), refused(7), refused(5, node="s2"), refused(20, status=429)]
+    requests += [refused(at, kind=Kind.DEREGISTER, status=404) for at in (1, 5)]
+    others = [request(2, 5, 0.1), request(3, 5, 0.1, Outcome.UNKNOWN)]
+    result = replace(nothing(), requests=requests + others, absences=[Absence("s1", 4, 10)])
+    assert why_refused(result) == (
+        "Why requests were refused: "
+        "3 went to a server that the drill had broken, because the clients keep trying every server. "
+        "2 tried to deregister a volume that wasn't registered, as the load does on purpose. "
+        "1 got no connection to a server that should have answered. "
+        "1 got status 429 from a server that should have answered."
+    )
+    for form in (html, markdown):
+        assert why_refused(result) in unescape(form(result))
+        assert "Why requests" not in form(replace(result, requests=others))
 
 
 # What programs read.

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
+from volstore.drill.checks.history import Absent, found_nothing
 from volstore.drill.record import Event, Kind, Outage, Outcome, Request, Result
 
 SCHEMA = "volstore.drill/1"
@@ -320,6 +321,23 @@ def headline(result: Result) -> list[tuple[str, str]]:
         ("refused", f"{figures.refused:,}"),
         ("without an answer", f"{figures.unknown:,}"),
     ]
+
+
+def why_refused(result: Result) -> str:
+    """Say in a few sentences why requests were refused. The text is empty if none was."""
+    absent = Absent(result.absences)
+
+    def reason(request: Request) -> str:
+        if found_nothing(request):
+            return "tried to deregister a volume that wasn't registered, as the load does on purpose"
+        if absent.overlaps(request.node, request.start, request.end):
+            return "went to a server that the drill had broken, because the clients keep trying every server"
+        answer = "no connection to" if request.status is None else f"status {request.status} from"
+        return f"got {answer} a server that should have answered"
+
+    counts = Counter(reason(request) for request in result.requests if request.outcome is Outcome.REFUSED)
+    sentences = [f"{count:,} {why}." for why, count in counts.most_common()]
+    return " ".join(["Why requests were refused:", *sentences]) if counts else ""
 
 
 def plain(value: object) -> str:

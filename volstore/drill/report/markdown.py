@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from volstore.common.text import printable, shortened
 from volstore.drill.record import Check, Outage, Result
-from volstore.drill.report.figures import by_fault, duration, headline, longest, moment, started
+from volstore.drill.report.figures import by_fault, duration, headline, longest, moment, started, why_refused
 
 _ROWS = 20
 _LINES = 25
@@ -30,6 +30,7 @@ def markdown(result: Result) -> str:
             ("", ""),
             headline(result),
         ),
+        *filter(None, [why_refused(result)]),  # It has no text from outside.
         _folded(
             "Promises",
             _table(

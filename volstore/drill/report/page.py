@@ -21,6 +21,7 @@ from volstore.drill.report.figures import (
     headline,
     moment,
     started,
+    why_refused,
 )
 from volstore.drill.report.markup import Markup, both, join, key, pairs, table, tag
 from volstore.drill.report.timeline import outage_chart, timeline
@@ -45,6 +46,7 @@ def verdict(result: Result) -> Markup:
         tag("h1", result.scenario, " ", tag("span", f"{_MARKS[result.passed]} {word}", class_=f"verdict {word}")),
         tag("p", result.about, class_="about"),
         tag("dl", *(tag("div", tag("dt", name), tag("dd", value)) for name, value in headline(result)), class_="tiles"),
+        tag("p", why, class_="note") if (why := why_refused(result)) else "",
     )
 
 
