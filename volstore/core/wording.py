@@ -48,10 +48,19 @@ _FULL = re.compile(r"has the (\d+) volumes that (\S+) takes there")
 _TOPOLOGY = re.compile(r"volume (\S+) can't be reached from node (\S+): its topology")
 _NODE = re.compile(r"(?<!volstore )\bnode (\S+)(?!\S| \((?:up|down)\))")
 _NO_PLUGIN = re.compile(r"no CSI plugin named: (\S+) could be found")
+_NO_CONTROLLERS = re.compile(r"no healthy controllers for CSI plugin: (\S+)$")
+_NO_MODES = "validation: missing access mode, missing attachment mode"
 
 
-def with_cure_for_plugin(text: str) -> str:
-    """Add the cure if a register was refused for its unknown plugin. The command comes last, to be easy to copy."""
+def with_cure(text: str) -> str:
+    """Add the cure if a volume was refused for its missing modes or its unknown plugin. A command comes last, to be
+    easy to copy."""
+    if text == _NO_MODES:
+        # Nomad's command line doesn't send the modes that the files of Nomad 1.0 and earlier have at their top.
+        return (
+            f"{text}; in a volume file, put access_mode and attachment_mode into a capability block, not at the top of "
+            "the file"
+        )
     found = _NO_PLUGIN.fullmatch(text)
     if found is None or id_refusal("plugin", found[1]):
         return text
@@ -131,10 +140,22 @@ def for_people(state: State, text: str, namespace: str = "") -> str:
     )
     text = _CANCEL.sub(lambda found: command_line("node cancel", found[1]), text)
     text = text.replace("see volstore volume kept --help", "see volstore volume bin --help")
+    text = _NO_CONTROLLERS.sub(partial(_without_hosts, state), text)
     text = _MOVING.sub(moving, text)
     text = _FULL.sub(r"has reached the limit of plugin \2, which allows \1 volumes there: unmount one first", text)
     text = _TOPOLOGY.sub(lambda found: _unreachable(state, namespace, found[1], found[2]), text)
     return _SET_ASIDE.sub(lambda found: set_aside[int(found[1])], _with_names(state, text))
+
+
+def _without_hosts(state: State, found: re.Match[str]) -> str:
+    """Explain why a plugin that is only registered has no controller, so that nobody looks for an outage."""
+    plugin = state.plugin(found[1])
+    if plugin is None or plugin.has_instances:
+        return found[0]
+    return (
+        f"{found[0]}; this plugin is only registered, and no host runs it, so volstore can't reach its disks. To add "
+        "or remove a volume without touching its disk, use volume register or volume deregister"
+    )
 
 
 def _users(state: State, allocation_id: str, namespace: str) -> list[User]:

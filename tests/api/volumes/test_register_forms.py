@@ -259,3 +259,13 @@ async def test_a_top_level_mode_that_other_capabilities_widen_is_warned_of(ready
     assert await warnings(ready, volume("w", **single, RequestedCapabilities=[single])) == ""
     assert (await ready.do("PUT", f"{V}/claim", json={"AllocationID": "a1", "Mode": "write"}))[0] == 200
     assert await warnings(ready, await read(ready)) == ""
+
+
+@pytest.mark.parametrize("ids", [["v"], ["v", "w"]])
+async def test_a_volume_without_modes_is_told_of_the_capability_block(api: Api, ids):
+    """Nomad's command line sends this for a file that has `access_mode` at its top."""
+    volumes = [{"ID": id, "PluginID": "plugin-id1", "AccessMode": "", "AttachmentMode": ""} for id in ids]
+    status, _, text = await api.do("PUT", "/v1/volume/csi/v", json={"Volumes": volumes})
+    assert status == 400
+    assert text.startswith("validation: missing access mode, missing attachment mode; ")
+    assert text.count("into a capability block") == 1

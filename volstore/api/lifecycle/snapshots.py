@@ -31,6 +31,7 @@ from volstore.core.rules import operations_in
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.rows import Volume
+from volstore.core.wording import for_people
 from volstore.http import toolkit as http
 
 
@@ -169,7 +170,7 @@ async def _of_driver(call: http.Call, secrets: dict[str, str], state: State) -> 
     plugin_id = call.query.text("plugin_id")
     unsupported = "plugin does not support listing snapshots"
     if refusal := placement.plugin_refusal(state, plugin_id, (LIST_SNAPSHOTS,), unsupported):
-        raise ApiError(*refusal)
+        raise ApiError(*refusal._replace(text=for_people(state, refusal.text)))
     listed = await page(call, rows.LIST_SNAPSHOTS, plugin_id, LIST_SNAPSHOTS, _SnapshotPage, secrets)
     state = call.service.registry.state
     acl, views = call.caller.rights(state).acl, []

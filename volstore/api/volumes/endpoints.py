@@ -37,7 +37,7 @@ from volstore.core.volumes.merging import check_merge
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.volumes.validation import merge_form_refusal
-from volstore.core.wording import with_cure_for_plugin
+from volstore.core.wording import with_cure
 from volstore.formats.hcl import volume_file
 from volstore.http import toolkit as http
 from volstore.protocol.volume_facts import FAILOVER
@@ -154,7 +154,7 @@ async def _register(call: http.Call) -> http.Reply:
         try:
             return await _register_volumes(call, command, facts)
         except ApiError as error:
-            error.text = with_cure_for_plugin(error.text)
+            error.text = with_cure(error.text)
             raise
 
 
@@ -245,7 +245,7 @@ def _named_by_path(volume: Volume, path_id: str) -> Volume:
             volume = filled
     malformed = merge_form_refusal(volume)
     if malformed is not None:
-        raise ApiError(400, malformed)
+        raise ApiError(400, with_cure(malformed))
     if not path_id:
         raise ApiError(400, f"{MISSING_ID}: validation: the path must name the volume: /v1/volume/csi/ID")
     if volume.id != path_id:
