@@ -6,6 +6,9 @@ HTTP on 127.0.0.1:4646, :4656 and :4666, Raft on the next port of each. Data, co
 (.volstore-cluster) for the next time; --fresh begins again. The servers get the sample plugin of `make run`, and the
 time-outs of `volstore setup`. While a server runs, its process ID is in NAME.pid.
 
+While the servers run on those ports, the context `make-cluster` names all three, so that a `volstore` command without
+an address also works when s1 is down. If you use a context of your own, that context stays in use.
+
 With --secure, `volstore setup` makes the servers, with TLS and access control, and as root also a node.
 """
 
@@ -26,7 +29,10 @@ from pathlib import Path
 import secured
 
 from volstore.cli.nodes.heartbeats import Heartbeats
+from volstore.cli_common import contexts
+from volstore.cli_common.output import Failed
 from volstore.client import ClientError, Connection, SyncClient
+from volstore.client.connection import DEFAULT_ADDRESS
 from volstore.common.text import host_and_port
 from volstore.linux.mounts import mountinfo
 from volstore.server.config.config import SETUP_RAFT_MULTIPLIER
@@ -35,6 +41,7 @@ from volstore.server.sample import sample_report
 SERVERS = ("s1", "s2", "s3")
 START_WITHIN, STOP_WITHIN = 60.0, 20.0
 _MARKER = "made-by-make-cluster"
+_CONTEXT = "make-cluster"
 
 
 def main() -> int:
@@ -99,6 +106,7 @@ def main() -> int:
             (folder / f"{name}.pid").write_text(f"{servers[name].pid}\n")
             print(f"{name} runs as process {servers[name].pid}, its log is {folder / f'{name}.log'}")
         beats = _sample(",".join(urls))
+        _set_context(urls)
         print(
             f"The servers answer at {', '.join(urls)}; Ctrl-C stops them.\nTry in a second terminal:\n"
             f"  export PATH={shlex.quote(str(Path(sys.executable).parent))}:$PATH VOLSTORE_ADDR={','.join(urls)}\n"
@@ -115,6 +123,29 @@ def main() -> int:
         return 0
     finally:
         _stop(servers, folder)
+        _remove_context(urls)
+
+
+def _set_context(urls: list[str]) -> None:
+    """Tell the commands that would ask only s1, at the default address, of the other servers too."""
+    if DEFAULT_ADDRESS not in urls:
+        return
+    try:
+        known = contexts.load()
+        if known.current in ("", _CONTEXT):
+            known.named[_CONTEXT], known.current = {"address": ",".join(urls)}, _CONTEXT
+            contexts.save(known)
+            print(f"While the servers run, commands find them by the context {_CONTEXT} in {contexts.path()}")
+    except Failed as error:
+        print(f"Without VOLSTORE_ADDR, commands will ask only {SERVERS[0]}: {error}", file=sys.stderr)
+
+
+def _remove_context(urls: list[str]) -> None:
+    try:
+        if DEFAULT_ADDRESS in urls and _CONTEXT in contexts.load().named:
+            contexts.remove(_CONTEXT)
+    except (Failed, OSError) as error:
+        print(f"Can't remove the context {_CONTEXT}: {error}", file=sys.stderr)
 
 
 def _why_not_listen(addresses: list[str]) -> str:

@@ -48,6 +48,8 @@ make() {  # `make run ARGS=FLAGS` in the first terminal, after Ctrl-C there
 
 _PREPARE_CLUSTER = rf"""
 ip link set lo up && mount -t tmpfs none /run || exit
+unset VOLSTORE_ADDR  # The README sets no address.
+export XDG_CONFIG_HOME=$PWD/config
 make() {{
     if [ $1 = drill ]; then volstore drill; return; fi
     python {ROOT}/deploy/local/cluster.py > cluster.log 2>&1 &
@@ -112,7 +114,8 @@ def test_three_servers_a_killed_leader_and_a_drill(tmp_path):
     missed = re.findall(r"^failed +(.*)", answers[-1], re.MULTILINE)
     assert all(check.startswith(("Outage of ", "No failed request")) for check in missed), answers[-1]
     compare(session, [*answers[:-1], answers[-1].replace("FAILED", "passed")])
-    assert len(list(tmp_path.glob("volstore-drills/*/report.html"))) == 1
+    (report,) = tmp_path.glob("volstore-drills/*/report.html")
+    assert "went to a server that the drill had broken" in report.read_text()
 
 
 def test_each_command_of_the_real_cluster_says_where_it_runs():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import signal
 import socket
 import subprocess
@@ -103,3 +104,30 @@ def test_a_folder_that_is_not_its_own_is_left_alone(tmp_path: Path) -> None:
     assert refused.returncode == 2
     assert "left alone" in refused.stderr
     assert [path.name for path in tmp_path.iterdir()] == ["precious"]
+
+
+_CONTEXTS = f"""
+ip link set lo up && mount -t tmpfs none /run || exit
+run() {{
+    {sys.executable} {SCRIPT} > log 2>&1 &
+    until grep -qs /ui/ log || ! kill -0 $!; do sleep 0.05; done
+    cat "$XDG_CONFIG_HOME/volstore/contexts.json" > "$1"
+    kill $!; wait $!; rm log
+}}
+run lent.json
+test ! -e "$XDG_CONFIG_HOME/volstore" || exit
+{sys.executable} -m volstore context set own --address=http://127.0.0.1:1
+{sys.executable} -m volstore context use own
+run own.json
+cmp own.json "$XDG_CONFIG_HOME/volstore/contexts.json"
+"""
+
+
+@needs_root
+@pytest.mark.usefixtures("clean_surroundings")
+def test_the_cluster_has_a_context_while_it_runs_unless_the_user_has_one(tmp_path: Path) -> None:
+    apart = ("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
+    subprocess.run([*apart, "bash", "-c", _CONTEXTS], check=True, timeout=300)
+    lent, own = (json.loads((tmp_path / f"{name}.json").read_text()) for name in ("lent", "own"))
+    assert lent["contexts"][lent["current"]]["address"].split(",") == [f"http://127.0.0.1:46{n}6" for n in (4, 5, 6)]
+    assert (own["current"], list(own["contexts"])) == ("own", ["own"])

@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -109,3 +110,17 @@ def save(contexts: Contexts) -> None:
         {**version, "current": contexts.current, "contexts": contexts.named}, indent=4, ensure_ascii=False
     )
     write_private(file, f"{text}\n".encode())
+
+
+def remove(name: str) -> None:
+    """Remove a context, and the file with the last context. Raises Failed and OSError."""
+    known = load()
+    known.named.pop(name, None)
+    known.current = known.current if known.current in known.named else ""
+    if known.named:
+        save(known)
+        return
+    file = path()
+    file.unlink(missing_ok=True)
+    with suppress(OSError):  # The directory stays if it has other files.
+        file.parent.rmdir()

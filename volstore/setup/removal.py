@@ -148,7 +148,7 @@ class Removal:
         file = context_file(self._machine)
         for name, context in contexts.load().named.items():
             if is_of_setup(self._machine, name, context):
-                yield Step(f"remove the context {name} from {file}", partial(_remove_context, name))
+                yield Step(f"remove the context {name} from {file}", partial(contexts.remove, name))
 
     def _files(self, *, key_is_shared: bool) -> list[Path]:
         etc, lib = self._machine.etc, self._machine.lib
@@ -245,19 +245,6 @@ def _prune(directory: Path) -> None:
             _prune(entry)
         with suppress(OSError):
             directory.rmdir()
-
-
-def _remove_context(name: str) -> None:
-    known = contexts.load()
-    known.named.pop(name, None)
-    known.current = known.current if known.current in known.named else ""
-    if known.named:
-        contexts.save(known)
-        return
-    file = contexts.path()
-    file.unlink(missing_ok=True)
-    with suppress(OSError):  # The directory stays if it has other files.
-        file.parent.rmdir()
 
 
 def _fstab_has_volumes() -> bool:
