@@ -128,8 +128,10 @@ simulate: $(READY)
 	$(BIN)/python -m tests.simulation --minutes $(or $(MINUTES),10) --jobs $(or $(JOBS),1) $(ARGS)
 
 # What takes too long for CI: several hours, for a machine that has nothing else to do, as a gauntlet breaks clocks,
-# disks and links of its own servers. The labs at the end need root.
+# disks and links of its own servers. The labs at the end need root. tests/parts.py says what the nightly part has.
+nightly: export PYTHONDONTWRITEBYTECODE =
 nightly: $(READY)
+	$(BIN)/python -m pytest -n auto --part nightly
 	$(BIN)/volstore drill gauntlet --minutes 20
 	$(BIN)/python -m tests.simulation --seeds 5000 --jobs $(or $(JOBS),1)
 	$(BIN)/python -m tests.simulation --minutes 5 --jobs $(or $(JOBS),1)

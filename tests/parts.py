@@ -1,8 +1,13 @@
-"""Divides the tests into the quick part, `make test`, and the slow part, `make test-slow`.
+"""Divides the tests into three parts: quick (`make test`), slow (`make test-slow`) and nightly (`make nightly`).
+CI runs the first two. Each test is in exactly one part. Without `--part`, pytest runs all the tests that it is given.
 
 A test is slow if it has the marker `slow`, or if its file is listed here. A slow test with the marker `main_job` is in
 the quick part all the same, so that the quick part shows the main job with real processes. Whole files are listed here
 rather than marked, because each worker would otherwise import them only to leave them out.
+
+A test with the marker `nightly` is in the nightly part, whatever its file and its other markers. That marker is for a
+simulator's tests of itself, and for fixed seeds beyond the first few. It is not for the only test of a rule that
+protects data, for a seed that once found a fault, or for a release's data.
 """
 
 from collections import Counter
@@ -70,8 +75,13 @@ def is_slow_file(path):
     return any(fnmatch(path.name, f"test_{name}.py") for name in names.split())
 
 
+def nightly(values):
+    """Return these values of a test's parameter, marked for the nightly part."""
+    return [pytest.param(value, marks=pytest.mark.nightly) for value in values]
+
+
 def pytest_addoption(parser):
-    parser.addoption("--part", choices=("quick", "slow"), help="run only this part of the tests (tests/parts.py)")
+    parser.addoption("--part", choices=("quick", "slow", "nightly"), help="run only this part (tests/parts.py)")
 
 
 def pytest_ignore_collect(collection_path, config):
@@ -81,6 +91,8 @@ def pytest_ignore_collect(collection_path, config):
 
 
 def _part_of(item):
+    if item.get_closest_marker("nightly"):
+        return "nightly"
     slow = is_slow_file(item.path) or item.get_closest_marker("slow")
     return "slow" if slow and not item.get_closest_marker("main_job") else "quick"
 
@@ -104,6 +116,8 @@ def pytest_terminal_summary(terminalreporter, config):
     if config.getoption("part") == "quick":
         lines.append("The slow tests (simulators, fuzzers, browsers, whole clusters) are in: make test-slow")
         lines.append("As root, make test-hosts has real systemd and engines, and make test-machines real storage.")
+    if config.getoption("part") == "slow":
+        lines.append("The simulators' tests of themselves, and most of their fixed seeds, are in: make nightly")
     if lines:
         terminalreporter.section("not run")
         for line in lines:

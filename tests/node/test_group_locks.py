@@ -265,7 +265,7 @@ MISTAKES = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize("mistake", MISTAKES)
 async def test_the_simulation_finds_a_planted_mistake(mistake, tmp_path, monkeypatch):
     monkeypatch.setattr(*MISTAKES[mistake])

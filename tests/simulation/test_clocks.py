@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from tests.parts import nightly
 from tests.simulation.faults import Fault
 from tests.simulation.run import Plan, draw_plan, run
 from volstore.core.acl.rows import AclToken
@@ -22,7 +23,7 @@ def plan(seed: int, *, faults: tuple[Fault, ...] = _JUMPS) -> Plan:
     return replace(drawn, faults=faults)
 
 
-@pytest.mark.parametrize("who", ["leader", "follower", "n1"])
+@pytest.mark.parametrize("who", ["leader", *nightly(["follower", "n1"])])
 @pytest.mark.parametrize("amount", [0.1, 0.2, 0.5, 0.9], ids=["all, back", "all, ahead", "one, ahead", "for good"])
 def test_no_jump_of_a_clock_is_noticed(who: str, amount: float) -> None:
     faults = tuple(replace(fault, who=who, amount=amount) for fault in _JUMPS)
@@ -35,6 +36,7 @@ def as_it_once_was(state: State, time: int) -> None:
     state.stamp = state.log_time = max(state.log_time, time)
 
 
+@pytest.mark.nightly
 def test_stamps_that_move_log_time_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(State, "advance", as_it_once_was)
     violation = run(plan(1)).violation
@@ -42,6 +44,7 @@ def test_stamps_that_move_log_time_are_found(monkeypatch: pytest.MonkeyPatch) ->
     assert violation[0] in ("log time", "keys are kept", "tokens live", "swept in time")
 
 
+@pytest.mark.nightly
 def test_tokens_that_end_by_their_date_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def by_date(timers: Timers, accessor_id: str) -> int | None:
         return None
@@ -53,6 +56,7 @@ def test_tokens_that_end_by_their_date_are_found(monkeypatch: pytest.MonkeyPatch
     assert violation[0] == "tokens live"
 
 
+@pytest.mark.nightly
 def test_tokens_that_never_end_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def never(access: Access, token: AclToken, now: int) -> bool:
         return False

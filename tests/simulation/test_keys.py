@@ -48,6 +48,7 @@ def test_keys_follow_replaced_members_and_the_seed_decides_them() -> None:
     assert run(PLAN, trace=True).trace == result.trace
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("hole", "said"),
     [(seal_alone, "no majority opens"), (forget_old_keys, "can't open"), (keep_former_members, "a former holder")],

@@ -13,6 +13,8 @@ from tests.simulation.server import Server
 from tests.simulation.workload import Workload
 from tests.simulation.world import Settings, World
 
+pytestmark = pytest.mark.nightly
+
 
 class Formed:
     """Three members that are led; `other` lacks entry `index`, which is on the disks of the leader and `follower`."""

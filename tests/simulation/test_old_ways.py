@@ -59,6 +59,7 @@ ONCE = (
 )
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("once", ONCE, ids=lambda once: once.way.__name__)
 def test_old_faults_are_found_by_seeds_that_pass_now(once: Once, monkeypatch: pytest.MonkeyPatch) -> None:
     for seed in once.seeds:
@@ -71,3 +72,9 @@ def test_old_faults_are_found_by_seeds_that_pass_now(once: Once, monkeypatch: py
             assert run(once.plan(seed).shortened(shown.seconds)).violation is None, f"seed {seed}"
             return
     pytest.fail(f"none of {once.seeds} shows it")
+
+
+@pytest.mark.parametrize("once", ONCE, ids=lambda once: once.way.__name__)
+def test_each_old_fault_stays_mended(once: Once) -> None:
+    """This is the run that finds the fault when it is put back."""
+    assert run(once.plan(once.seeds[0])).violation is None

@@ -73,6 +73,7 @@ def _cuts_its_leader_by_its_old_view(patch: pytest.MonkeyPatch) -> None:
     _believes_any_refusal(patch)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("broken", "kinds", "nodes", "invariants"),
     [
@@ -104,3 +105,12 @@ def test_each_mistake_is_found_by_seeds_that_pass_without_it(
             assert run(drawn.shortened(shown.seconds)).violation is None, f"seed {seed}"
             return
     pytest.fail(f"none of {SEEDS} shows it")
+
+
+@pytest.mark.parametrize(
+    ("first", "kinds", "nodes"),
+    [(0, STRANGERS, 3), (FIRST_OF_REPLACEMENTS, REPLACEMENTS, 5)],
+    ids=["strangers", "replacements"],
+)
+def test_neither_a_stranger_nor_an_old_view_is_believed(first: int, kinds: Mapping[str, float], nodes: int) -> None:
+    assert run(plan(SEEDS[first], kinds, nodes)).violation is None

@@ -130,18 +130,21 @@ def _trace_in_a_process(seed: int, hash_seed: str) -> bytes:
     ).stdout
 
 
+@pytest.mark.nightly
 def test_a_seed_gives_the_same_trace_to_the_byte_whatever_the_hash_seed() -> None:
     first = _trace_in_a_process(103, "1")
     assert first.count(b"\n") > 50
     assert first == _trace_in_a_process(103, "4242")
 
 
+@pytest.mark.nightly
 def test_earlier_runs_change_nothing() -> None:
     alone = run(draw_plan(103), trace=True).trace
     run(draw_plan(104))
     assert run(draw_plan(103), trace=True).trace == alone
 
 
+@pytest.mark.nightly
 def test_a_failing_run_shrinks_to_fewer_faults_that_fail_the_same_way() -> None:
     mutant = next(mutant for mutant in MUTANTS if mutant.hole is ignore_incarnations)
     plan = mutant.plan(mutant.seeds[0], open=True)

@@ -179,6 +179,7 @@ FIRST: dict[Break, int] = {
 """Where among the seeds to begin, as those before don't show it at present, or only late."""
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(("mistake", "invariant", "faults"), MISTAKES, ids=lambda value: getattr(value, "__name__", ""))
 def test_a_mistake_in_the_way_of_a_read_is_found_by_seeds_that_pass_without_it(
     mistake: Break, invariant: str, faults: Faults, monkeypatch: pytest.MonkeyPatch

@@ -25,6 +25,7 @@ def test_no_protected_disk_is_deleted():
     assert min(seen["SetFacts"], seen["restored"]) > 0
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("name", FAULTS)
 def test_a_planted_fault_is_noticed(monkeypatch, name):
     assert FAULTS[name].finding_seed(monkeypatch) is not None

@@ -18,6 +18,7 @@ def test_listed_backups_restore_and_no_volume_is_torn():
     assert [what for what in _MUST_HAPPEN if not seen[what]] == []
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("module", "name", "fault", "finding"),
     [
@@ -38,6 +39,7 @@ def test_two_clusters_and_a_person_share_a_target():
     assert [what for what in wanted if not seen[what]] == []
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("name", "fault"), [("cluster_name", lambda state: "0" * 8), ("with_claims", lambda state, row, claims: row)]
 )

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.replicas.cluster import DISK
+from tests.parts import nightly
 from tests.simulation.replicas import drbd
 from tests.simulation.replicas.agents import Simulation, random_faults
 from volstore.node.reconcile.paths import VolumeKey
@@ -16,7 +17,7 @@ from volstore.protocol.replicas import STUCK, UNLISTED, RetiredCopy
 from volstore.protocol.work import Work
 
 
-@pytest.mark.parametrize("seed", [*range(5), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(5, 100))])
+@pytest.mark.parametrize("seed", [*range(5), *nightly(range(5, 100))])
 def test_random_faults_lose_no_write_and_end_with_two_current_copies(seed, tmp_path):
     simulation = Simulation(seed, tmp_path)
     simulation.play(random_faults)
@@ -38,6 +39,7 @@ def test_a_holder_that_is_cut_off_tells_its_host_and_becomes_a_copy(tmp_path):
     Simulation(0, tmp_path).play(cut_off_holder)
 
 
+@pytest.mark.nightly
 def test_the_simulation_notices_a_thaw_without_a_search_for_users(tmp_path, monkeypatch):
     async def nobody(self, note, seen):
         return seen

@@ -38,6 +38,7 @@ def test_holds_leave_no_claim_and_nothing_of_them_is_mounted_after_a_boot(seed: 
     assert started
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("rule", MISTAKES)
 def test_a_missing_rule_is_noticed(rule: str) -> None:
     mistake = MISTAKES[rule]

@@ -17,6 +17,7 @@ def test_the_rules_hold_with_creates_snapshots_and_deletes(seed):
     assert world.driver.disks.keys() <= listed
 
 
+@pytest.mark.nightly
 def test_a_delete_of_a_disk_in_use_is_noticed(monkeypatch):
     monkeypatch.setattr(deleting, "in_use", lambda state, volume: "")
     assert LifecycleWorld(3).run(1200).startswith("no disk is deleted under a host")

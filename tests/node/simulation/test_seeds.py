@@ -6,6 +6,7 @@ import pytest
 
 from tests.node.simulation.mistakes import MISTAKES, made
 from tests.node.simulation.world import World
+from tests.parts import nightly
 from volstore.core.store.levels import LEVEL
 
 FAULTY_SECONDS = 1200.0
@@ -27,7 +28,7 @@ FOUND_WITH_RESTORES = {
 }
 
 
-@pytest.mark.parametrize("seed", [*range(8), *FOUND])
+@pytest.mark.parametrize("seed", [0, 1, 2, *nightly(range(3, 8)), *FOUND])
 def test_whatever_happens_one_disk_is_on_one_host_and_in_the_end_all_is_as_it_is_wanted(seed: int) -> None:
     assert World(seed, level=FOUND_AT if seed in FOUND else LEVEL).run(FAULTY_SECONDS) == ""
 
@@ -47,6 +48,16 @@ def test_an_agent_that_lost_its_records_gives_no_disk_away() -> None:
     assert World(701, forgets=True, level=FOUND_AT).run(FAULTY_SECONDS) == ""
 
 
+@pytest.mark.parametrize("rule", MISTAKES)
+def test_a_mistake_still_fits_the_source(rule: str) -> None:
+    """A change of the line that a mistake replaces should fail at once, and not only in `make nightly`."""
+    mistake = MISTAKES[rule]
+    right = mistake.where.__code__
+    with made(mistake):
+        assert mistake.where.__code__ is not right
+
+
+@pytest.mark.nightly
 @pytest.mark.parametrize("rule", MISTAKES)
 def test_a_missing_rule_is_noticed(rule: str) -> None:
     mistake = MISTAKES[rule]

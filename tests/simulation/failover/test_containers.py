@@ -34,6 +34,7 @@ def test_a_refused_container_gets_the_volume_of_a_dead_host():
     assert power_cut_under_a_container() is not None
 
 
+@pytest.mark.nightly
 def test_without_its_report_it_does_not():
     with mock.patch.object(demand, "awaits_failover", return_value=False):
         assert power_cut_under_a_container() is None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.core.machine import node, put_node
+from tests.parts import nightly
 from tests.simulation.failover.breaches import BREACHES, made
 from tests.simulation.failover.hosts import FAILS, HANGS, IDLE, LATE, WORKS
 from tests.simulation.failover.rules import Broken
@@ -69,6 +70,7 @@ def test_all_rules_hold_with_a_rare_fault(fault, servers):
     World(0, hosts=4, servers=servers, moods=(WORKS,), faults=(fault,)).run()
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("name", BREACHES)
 def test_a_breach_is_found(name):
     first = FOUND_BY.get(name, 0)
@@ -96,7 +98,7 @@ def health(world):
     return " | ".join(problem.text for problem in of_failover(world.state))
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", [0, 1, *nightly(range(2, 6))])
 def test_a_service_is_back_within_its_budget(seed):
     """The 15 s also hold if the leader was on the host."""
     with story(seed=seed) as world:
@@ -107,7 +109,7 @@ def test_a_service_is_back_within_its_budget(seed):
         assert (world.writer("v0").name in ("h1", "h2"), fenced(world)) == (True, ["h0"])
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", [0, 1, *nightly(range(2, 6))])
 def test_a_service_is_back_within_its_budget_when_the_leader_dies_with_it(seed):
     with story(hosts=4, seed=seed) as world:
         victim = world.leader.host

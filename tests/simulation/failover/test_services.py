@@ -6,6 +6,7 @@ from unittest import mock
 
 import pytest
 
+from tests.parts import nightly
 from tests.simulation.failover.rules import Broken
 from tests.simulation.failover.services import SickWorld
 from volstore.core.standbys import services, sickness
@@ -19,11 +20,12 @@ BREACHES = {
 }
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", [0, *nightly([1, 2])])
 def test_all_rules_hold(seed):
     SickWorld(seed).run()
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("name", BREACHES)
 def test_a_breach_is_found(name):
     with mock.patch.object(*BREACHES[name]), pytest.raises(Broken, match=r"^well"):  # noqa: PT012
@@ -31,12 +33,13 @@ def test_a_breach_is_found(name):
             SickWorld(seed, hosts=3, faults=("outage",)).run()
 
 
+@pytest.mark.nightly
 def test_an_exit_that_ends_the_count_of_failures_is_found():
     with mock.patch.object(services, "_must_run", return_value=False), pytest.raises(Broken, match=r"^count"):
         SickWorld(0, hosts=3, faults=("checks",)).run()
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", [0, *nightly([1, 2])])
 def test_a_service_leaves_dead_storage_within_its_budget(seed):
     """Of the 60 s, 5 are left for the pause between two checks, and 5 for the mount and the start."""
     with SickWorld(seed, hosts=3, servers=3, attaches=True).running() as world:

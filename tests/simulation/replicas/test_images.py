@@ -24,6 +24,7 @@ def test_a_holder_that_goes_back_is_noticed_beside_a_standby_of_the_last_release
     assert f"is answered: {WENT_BACK}" in search(ModelWithImages(of_old_release=[1]), [f"a {BACK}"]).events
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(
     ("hidden", "image"), [({"went_back": False}, "the disks of a holder"), ({"barred": None}, "its own memory")]
 )
@@ -34,12 +35,14 @@ def test_without_the_mark_or_the_bar_an_old_holder_spoils_the_other_copy(monkeyp
         search(ModelWithImages(), [f"a {BACK} to {image}"], healing=False)
 
 
+@pytest.mark.nightly
 def test_a_copy_that_keeps_its_old_uuids_never_catches_up(monkeypatch):
     monkeypatch.setattr(drbd, "FORGOTTEN", drbd.NEWER)
     with pytest.raises(Counterexample, match=STUCK):
         search(ModelWithImages(), [f"a {BACK} to the disks of a lone holder"])
 
 
+@pytest.mark.nightly
 def test_a_grant_must_not_serve_a_later_resync(monkeypatch):
     monkeypatch.setattr(ModelWithImages, "_meet", world.Model._meet)
     with pytest.raises(Counterexample, match=STUCK):

@@ -20,12 +20,14 @@ def test_the_promises_hold(deed):
         assert deed[2:] in search(model, faults).events
 
 
+@pytest.mark.nightly
 def test_replacing_a_current_copy_at_once_loses_writes(monkeypatch):
     monkeypatch.setattr(replacing, "BEHIND", CURRENT)
     with pytest.raises(Counterexample, match=LOST):
         search(ModelWithMoves(), ["a has its disk fail", f"b {REPLACED}"], healing=False)
 
 
+@pytest.mark.nightly
 def test_the_replacement_needs_a_host_that_disconnects(monkeypatch):
     real = steps.next_step
     monkeypatch.setattr(steps, "next_step", lambda orders, *rest: real(replace(orders, apart=False), *rest))

@@ -36,6 +36,7 @@ def test_every_order_of_events_keeps_the_promises_and_none_leads_to_a_split_brai
     assert {f"has a late request arrive: {request}" for request in requests} <= result.events
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("name", MISTAKES)
 def test_the_search_finds_a_counterexample_without_a_rule(name):
     """`pytest -s` shows the traces."""
