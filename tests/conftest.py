@@ -25,16 +25,24 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 @pytest.hookimpl(optionalhook=True)
-def pytest_xdist_auto_num_workers() -> int:
-    """Beside one process for each core, two for the tests that wait for a disk, a process or an election."""
-    return (os.cpu_count() or 1) + 2
+def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
+    """Beside one process for each core, two for the tests that wait for a disk, a process or an election. The quick
+    tests get only one, because few of them wait, and each process must first import and collect them all."""
+    return (os.cpu_count() or 1) + (1 if config.getoption("part") == "quick" else 2)
 
 
-def pytest_collection_finish() -> None:
-    """Keep the garbage collector away from the imported modules and the collected tests. Searching them stops a worker
-    for a quarter of a second or more, which is longer than the time-outs of some servers that run inside a test."""
-    gc.collect()
-    gc.freeze()
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Keep the garbage collector away from the imported modules and the collected tests, which stay to the end anyway.
+    Searching them slows the collection down. Later it stops a worker for a quarter of a second or more, which is longer
+    than the time-outs of some servers that run inside a test."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.collect()
+        gc.freeze()
+        gc.enable()
 
 
 @pytest.hookimpl(wrapper=True)

@@ -51,7 +51,7 @@ SLOW_FILES = {
     "node": "fencing fleet new_cluster partitions",
     "node/frontends": "comebacks engines holds requests",
     "node/host": "disks hidden_mounts user_paths",
-    "node/lifecycle": "usage",
+    "node/lifecycle": "usage whole_life",
     "node/plugins": "host_volumes",
     "node/reconcile": "agent_crashes driver_faults leaving steps",
     "node/simulation": "*",

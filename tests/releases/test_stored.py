@@ -130,11 +130,13 @@ def test_the_recorded_directories_apply_every_kind_of_command(release, tmp_path)
 
 
 @pytest.mark.parametrize("release", trees.RELEASES)
-@pytest.mark.main_job
-def test_commands_keep_their_bytes_and_their_effects(release):
+@pytest.mark.parametrize("share", [pytest.param("every tenth", marks=pytest.mark.main_job), "the others"])
+def test_commands_keep_their_bytes_and_their_effects(release, share):
     histories = msgspec.msgpack.decode(lzma.decompress((trees.RECORDS / release / "histories.xz").read_bytes()))
     assert histories
     for number, history in enumerate(histories):
+        if share != ("the others" if number % 10 else "every tenth"):
+            continue
         machine = Fsm()
         for step, (command, outcome, digest) in enumerate(history["steps"]):
             stamped = decode(command)

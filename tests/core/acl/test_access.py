@@ -69,15 +69,14 @@ ALWAYS = {"the cluster", "manage"}
     ("command", "allowed"), COMMANDS, ids=lambda value: str(sorted(value) if isinstance(value, set) else value)[:60]
 )
 def test_a_command_is_done_for_those_who_may_and_else_changes_nothing(command: Command, allowed: set[str]) -> None:
+    unchanged = prepared()
+    tables = [table.sum for table in unchanged.state._tables()]
     for name, caller in CALLERS.items():
-        fresh = prepared()
-        tables = [table.sum for table in fresh.state._tables()]
-        outcome = do_as(fresh, caller, command)
         if name in allowed | ALWAYS:
-            assert refusal(outcome) != DENIED, name
+            assert refusal(do_as(prepared(), caller, command)) != DENIED, name
         else:
-            assert refusal(outcome) == DENIED, name
-            assert [table.sum for table in fresh.state._tables()] == tables
+            assert refusal(do_as(unchanged, caller, command)) == DENIED, name
+            assert [table.sum for table in unchanged.state._tables()] == tables
 
 
 def test_the_rights_for_every_command_are_decided_and_tested() -> None:
