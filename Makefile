@@ -139,7 +139,6 @@ nightly: $(READY)
 	$(BIN)/python -m tests.simulation.replicas --faults 2 --slow-rounds
 	$(BIN)/python -m pytest --hypothesis-profile nightly -m hypothesis
 	$(BIN)/python -m tests.bench.soak
-	$(BIN)/python -m tests.http.mutations
 	$(BIN)/python -m tests.bench.costs --search 20
 	$(BIN)/python -m tests.bench.costs --acl
 	$(BIN)/python -m tests.bench.large_state

@@ -47,7 +47,7 @@ SLOW_FILES = {
     "http/json": "large_bodies",
     "http/server": "every_route fuzz",
     "http/watch": "blocking wakeups",
-    "http/wire": "fast_path hostile",
+    "http/wire": "hostile pipelining",
     "node": "fencing fleet new_cluster partitions",
     "node/frontends": "comebacks engines holds requests",
     "node/host": "disks hidden_mounts user_paths",

@@ -24,18 +24,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import structlog
 import uvloop
 
 from tests.bench.bodies import as_go_sends_it
 from tests.bench.connections import request
+from tests.bench.socketless import Socketless
 from tests.process.agents import free_ports, volume
-from volstore.http.limits.capacity import Ticket
-from volstore.http.limits.scheduler import Scheduler
-from volstore.http.server.settings import HttpSettings
-from volstore.http.wire.fast_path import PlainConnection, PlainConnections
 from volstore.server import gc_policy
 from volstore.server.config.config import load
 from volstore.server.sample import sample_nodes
@@ -92,38 +88,24 @@ class _Requests:
             self.done.set_result(None)
 
 
-class _Client(asyncio.Transport):
-    """A connection without a socket, whose client sends the next request as soon as it gets an answer."""
+class _Client:
+    """A client that sends the next request as soon as it gets an answer."""
 
-    def __init__(self, connection: PlainConnection) -> None:
-        super().__init__()
-        self._connection = connection
-        connection.connection_made(self)
+    def __init__(self, agent: RunningServer) -> None:
+        self._connection = Socketless(agent.http, self._received)
 
     def begin(self, requests: _Requests) -> None:
         self._requests = requests
         self._ask()
 
-    def get_extra_info(self, name: str, default: Any = None) -> Any:
-        return ("127.0.0.1", 1) if name == "peername" else default
-
-    def write(self, data: bytes | bytearray | memoryview) -> None:
-        if (head := bytes(data[:400])).startswith(b"HTTP/1.1 "):  # A large answer comes in pieces.
-            self._requests.answered(head)
+    def _received(self, data: bytes) -> None:
+        if data.startswith(b"HTTP/1.1 "):  # A large answer comes in pieces.
+            self._requests.answered(data[:400])
             asyncio.get_running_loop().call_soon(self._ask)
 
     def _ask(self) -> None:
         if data := next(self._requests.unsent, None):
-            self._connection.data_received(data)
-
-    def abort(self) -> None:
-        raise RuntimeError("the connection was given up")
-
-    def close(self) -> None: ...
-
-
-def _no_other(_ticket: Ticket) -> asyncio.Protocol:
-    raise RuntimeError("a request wasn't taken for a plain one")
+            self._connection.send(data)
 
 
 async def _send(clients: list[_Client], requests: list[bytes]) -> None:
@@ -146,17 +128,9 @@ def _counted(name: str, count: int) -> Iterator[None]:
 
 async def _started(agent: RunningServer) -> RunningServer:
     await agent.start()
-    agent.http.use(replace(agent.http._settings, deadline=_PATIENCE))
+    agent.http.use(replace(agent.http._settings, deadline=_PATIENCE, head_deadline=_PATIENCE, idle_timeout=_PATIENCE))
     await agent.barrier(stale=False, deadline=asyncio.get_running_loop().time() + _PATIENCE)
     return agent
-
-
-def _connect(agent: RunningServer, count: int) -> Iterator[_Client]:
-    connections = PlainConnections(agent.http.answer, _no_other, agent.http.outgoing, Scheduler().bulk)
-    for _ in range(count):
-        ticket = agent.http.admission.admit("127.0.0.1")
-        assert isinstance(ticket, Ticket)
-        yield _Client(PlainConnection(connections, ticket, HttpSettings(head_deadline=600.0, idle_timeout=600.0)))
 
 
 async def _serve(count: int, folder: Path) -> None:
@@ -183,12 +157,12 @@ async def _serve(count: int, folder: Path) -> None:
         begin = ["vgdb", f"--pid={os.getpid()}", "instrumentation", "on"]
         await asyncio.to_thread(subprocess.run, begin, check=True, capture_output=True)
     with _counted("a volume of a batch", _BATCHES * _BATCH):
-        await _send(list(_connect(agent, _BATCHES)), batches)
+        await _send([_Client(agent) for _ in range(_BATCHES)], batches)
     await agent.stop()
     agent = RunningServer(config, "instructions", None)
     with _counted("a volume of a restart", _BATCHES * _BATCH):
         await _started(agent)
-    clients = list(_connect(agent, count))
+    clients = [_Client(agent) for _ in range(count)]
     stub = {"ID": _ALLOCATION, "NodeID": sample_nodes()[0].node.id, "ClientStatus": "running", "DesiredStatus": "run"}
     await _send(clients, [_put(f"/v1/allocation/{_ALLOCATION}", {**stub, "JobID": "job"})])
     for requests in _kinds("warm", 64).values():

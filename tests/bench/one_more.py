@@ -12,28 +12,26 @@ import json
 import logging
 import time
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AsyncExitStack, contextmanager
 from functools import partial
 from statistics import median
 from typing import Any, NamedTuple
 
 import structlog
-from multidict import CIMultiDict, CIMultiDictProxy
 
+from tests.bench.connections import header, request
 from tests.bench.model_agents import Ask, ModelAgent, create, register, snapshot
 from tests.bench.options import Options
 from tests.bench.report import Row
+from tests.bench.socketless import Socketless
 from tests.core.lifecycle.driver import Driver
 from tests.http.registry import InProcessRegistry
 from volstore.api.routes import api_server
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime
 from volstore.core.store.levels import LEVEL
 from volstore.http.server.settings import HttpSettings
-from volstore.http.wire.answers import Answer
-from volstore.http.wire.request import Request
 
 TIMES = 21
-_HEADERS = CIMultiDictProxy(CIMultiDict(Host="127.0.0.1"))
 
 Step = Callable[[int], Awaitable[object]]
 """Adds the row with this number."""
@@ -44,19 +42,30 @@ class Server:
         registry = InProcessRegistry()
         registry.apply(AdoptLevel(LEVEL))
         registry.apply(AdvanceTime(0, 0, 1))
-        self._http = api_server(registry, HttpSettings())
+        self._http = api_server(registry, HttpSettings(idle_timeout=3600.0))
         self._others = 0.0
 
-    async def answer(self, method: str, target: str, body: object = None) -> Answer:
-        sent = b"" if body is None else json.dumps(body).encode()
-        answer = await self._http.answer(Request(method, target, _HEADERS, sent, "127.0.0.1"))
-        assert answer.status == 200, (method, target, answer.body)
-        return answer
+    async def __aenter__(self) -> Server:
+        await self._http.start("127.0.0.1", 0)
+        self._connection, self._pieces = self.connect()
+        return self
+
+    async def __aexit__(self, *error: object) -> None:
+        await self._http.stop()
+
+    def connect(self) -> tuple[Socketless, asyncio.Queue[bytes]]:
+        """A new connection, and the pieces that the server writes to it."""
+        pieces: asyncio.Queue[bytes] = asyncio.Queue()
+        return Socketless(self._http, pieces.put_nowait), pieces
 
     async def ask(self, method: str, target: str, body: object = None) -> Any:
-        answer = await self.answer(method, target, body)
+        self._connection.send(request(method, target, "" if body is None else json.dumps(body), token=""))
+        head, _, answer = (await self._pieces.get()).partition(b"\r\n\r\n")
+        while len(answer) < int(header(head, b"Content-Length: ")):
+            answer += await self._pieces.get()
         with self.untimed():
-            return json.loads(answer.body or "null")
+            assert head.startswith(b"HTTP/1.1 200 "), (method, target, answer)
+            return json.loads(answer or "null")
 
     @contextmanager
     def untimed(self) -> Iterator[None]:
@@ -98,11 +107,13 @@ async def _claims(server: Server, most: int, *, streamed: bool = False, one_node
 
     if not streamed:
         return step
-    stream = (await server.answer("GET", "/v1/event/stream?topic=CSIVolume:v")).stream
+    listener, stream = server.connect()
+    listener.send(request("GET", "/v1/event/stream?topic=CSIVolume:v", token=""))
+    await stream.get()
 
     async def with_event(number: int) -> None:
         await step(number)
-        while b'"Events":[{' not in await stream.read():
+        while b'"Events":[{' not in await stream.get():
             pass
 
     return with_event
@@ -166,9 +177,8 @@ CASES = (
 )
 
 
-async def _filled(case: Case, rows: int) -> Callable[[int], Awaitable[float]]:
-    """A function that adds a further row to a server with so many, and returns its microseconds."""
-    server = Server()
+async def _filled(server: Server, case: Case, rows: int) -> Callable[[int], Awaitable[float]]:
+    """A function that adds a further row to the server, which gets so many first, and returns its microseconds."""
     step = await case.begin(server, rows + TIMES)
     for number in range(rows):
         await step(number)
@@ -183,9 +193,10 @@ async def _filled(case: Case, rows: int) -> Callable[[int], Awaitable[float]]:
 
 async def _medians(case: Case, *sizes: int) -> list[float]:
     """The sizes take turns, as the machine's speed drifts."""
-    servers = [await _filled(case, rows) for rows in sizes]
-    gc.collect()
-    costs = [[await cost_us(further) for cost_us in servers] for further in range(TIMES)]
+    async with AsyncExitStack() as running:
+        servers = [await _filled(await running.enter_async_context(Server()), case, rows) for rows in sizes]
+        gc.collect()
+        costs = [[await cost_us(further) for cost_us in servers] for further in range(TIMES)]
     return [median(some) for some in zip(*costs, strict=True)]
 
 

@@ -14,6 +14,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from functools import partial
 from itertools import count
@@ -79,6 +80,14 @@ class Servers:
 
     def reads(self, path: str, clients: int, *, at_follower: bool = False) -> Figures:
         return wrk("once.lua", (self.follower if at_follower else self.leader).url, clients, self._seconds, "GET", path)
+
+    def reads_at_all(self, path: str, clients: int) -> Figures:
+        """So many clients read at each server at the same time, as behind a load balancer. The rate is their sum."""
+        with ThreadPoolExecutor(len(self._agents)) as pool:
+            runs = list(
+                pool.map(lambda agent: wrk("once.lua", agent.url, clients, self._seconds, "GET", path), self._agents)
+            )
+        return {"per_s": sum(run["per_s"] for run in runs), "p99_ms": max(run["p99_ms"] for run in runs)}
 
     def registers(self, clients: int, *, at_follower: bool = False) -> Figures:
         url = (self.follower if at_follower else self.leader).url
@@ -190,6 +199,7 @@ async def _against_nomad(options: Options, version: str) -> list[Row]:
             memory = Row(case, both[0].mib(), " MiB", both[1].mib(), note=f"Nomad {version}")
             reads = [
                 await rate("reads at the leader, 32 clients", Servers.reads, _ONE, 32),
+                await rate("reads, 32 clients on each of the three servers", Servers.reads_at_all, _ONE, 32),
                 await rate("reads through a follower, 32 clients", Servers.reads, _ONE, 32, at_follower=True),
                 await rate(f"lists of {listed:,} volumes, 8 clients", Servers.reads, _LIST, 8),
             ]

@@ -206,15 +206,6 @@ async def test_browsers_get_server_sent_events_and_resume_by_the_last_id(api: Ap
     assert (status, text) == (400, "validation: Last-Event-ID is an index, a whole number from 0")
 
 
-async def test_a_client_of_aiohttps_path_gets_the_same(api: Api) -> None:
-    """Connection: keep-alive, which browsers send, is an unusual header to the fast path."""
-    await api.report_node()
-    async with listen(api, "topic=CSIVolume", headers={"Connection": "keep-alive"}) as stream:
-        assert await stream.line() == {}
-        index = await api.register("v")
-        assert (await stream.line())["Index"] == index
-
-
 async def test_a_quiet_stream_says_that_it_is_alive(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reading, "HEARTBEAT_EVERY", 0.05)
     async with listen(api, "topic=Operator") as stream:
@@ -222,12 +213,11 @@ async def test_a_quiet_stream_says_that_it_is_alive(api: Api, monkeypatch: pytes
 
 
 async def test_a_stream_that_ends_is_forgotten(api: Api) -> None:
-    for headers in ({}, {"Connection": "keep-alive"}):
-        async with listen(api, headers=headers) as stream:
-            assert await stream.line() == {}
-            assert api.registry.events.streams == 1
-            stream.response.close()
-        await until(lambda: api.registry.events.streams == 0, what="the stream's end")
+    async with listen(api) as stream:
+        assert await stream.line() == {}
+        assert api.registry.events.streams == 1
+        stream.response.close()
+    await until(lambda: api.registry.events.streams == 0, what="the stream's end")
 
 
 async def test_one_stream_too_many_is_refused(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -40,9 +40,9 @@ from volstore.http.json.reader import (
 from volstore.http.json.schema import MOST_MEMBERS, Batch
 from volstore.http.limits.capacity import Bodies
 from volstore.http.limits.scheduler import FairQueue, Scheduler
-from volstore.http.limits.table import LARGE_INPUT, SMALL_BODY
+from volstore.http.limits.table import LARGE_INPUT, SLICE, SMALL_BODY, WELCOME_SECONDS
 from volstore.http.server.declaration import Write
-from volstore.http.wire.over_aiohttp import Connection
+from volstore.http.wire.connection import Connection
 
 
 def outcome(body: bytes, schema: Batch[Any]) -> object:
@@ -427,7 +427,7 @@ async def test_a_stranger_is_refused_before_a_body_comes(guarded: Api, method: s
     answer = await _head_of_answer(guarded, head.encode())
     assert answer.startswith(b"HTTP/1.1 403 ")
     assert (NOT_FOUND if secret else DENIED)[1].encode() in answer
-    # Complete in one piece, as on the fast path: the body isn't checked.
+    # A body that has arrived with its head isn't checked either.
     whole = with_token(secret) if secret else {}
     status, _, text = await guarded.do(method, path, data=b"{" * 1000, **whole)
     assert (status, text) == (NOT_FOUND if secret else DENIED)
@@ -576,9 +576,7 @@ async def test_large_pieces_of_many_connections_take_turns_of_the_loop_and_none_
     assert max(together) == 1
 
 
-async def test_connections_with_large_bodies_are_handed_to_aiohttp_in_turns_too(
-    guarded: Api, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_new_connections_are_set_up_a_few_in_each_turn(guarded: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     """Hundreds of new ones at once kept other clients waiting for 200 ms."""
     begun, made, turns = [0], Connection.connection_made, FairQueue._end
 
@@ -600,7 +598,8 @@ async def test_connections_with_large_bodies_are_handed_to_aiohttp_in_turns_too(
     request = b"PUT /v1/volume/csi/x HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % len(body) + body
     answers = await asyncio.gather(*(_head_of_answer(guarded, request) for _ in range(20)))
     assert all(answer.startswith(b"HTTP/1.1 403 ") for answer in answers), answers
-    assert (sum(begun), max(begun)) == (20, 1)
+    assert sum(begun) == 20
+    assert max(begun) <= round(SLICE / WELCOME_SECONDS)
 
 
 async def test_a_body_in_chunks_of_a_byte_is_taken_little_by_little_and_whole(

@@ -22,11 +22,10 @@ from volstore.http.limits.capacity import Outgoing
 from volstore.http.limits.scheduler import Scheduler
 from volstore.http.server.declaration import Local
 from volstore.http.server.router import route_of
-from volstore.http.wire.answers import answer_to
+from volstore.http.wire.answers import encode
 
 SIZE = 16 * 1024 * 1024
 """More than the kernel takes for a client that reads nothing."""
-PLAIN, WITH_AIOHTTP = b"", b"Connection: keep-alive\r\n"
 
 
 class _Reader:
@@ -126,10 +125,9 @@ async def large() -> AsyncIterator[Api]:
     await server.stop()
 
 
-@pytest.mark.parametrize("headers", [PLAIN, WITH_AIOHTTP])
-async def test_clients_that_read_nothing_hold_no_more_than_the_budget(large: Api, headers: bytes) -> None:
+async def test_clients_that_read_nothing_hold_no_more_than_the_budget(large: Api) -> None:
     host, _, port = large.url.removeprefix("http://").partition(":")
-    asked, outgoing = b"GET /large HTTP/1.1\r\nHost: x\r\n" + headers + b"\r\n", large.server.outgoing
+    asked, outgoing = b"GET /large HTTP/1.1\r\nHost: x\r\n\r\n", large.server.outgoing
     idle = []
     for number in range(4):
         client = socket.create_connection((host, int(port)))
@@ -154,7 +152,7 @@ async def test_a_client_that_leaves_a_large_answer_is_no_error(large: Api) -> No
     with structlog.testing.capture_logs() as logged:
         for _ in range(5):
             reader, writer = await asyncio.open_connection(host, int(port))
-            writer.write(b"GET /large HTTP/1.1\r\nHost: x\r\n" + WITH_AIOHTTP + b"\r\n")
+            writer.write(b"GET /large HTTP/1.1\r\nHost: x\r\n\r\n")
             writer.write_eof()
             await reader.read()
             writer.close()
@@ -170,18 +168,18 @@ async def test_an_answer_is_compressed_once_for_all(monkeypatch: pytest.MonkeyPa
         return packed(json)
 
     monkeypatch.setattr(Json, "packed", counted)
-    json, asked = Json(b"[" + b" " * 200_000 + b"]"), {"Accept-Encoding": "gzip"}
-    gone, *others = [asyncio.create_task(answer_to(Reply(json=json), asked, 1024)) for _ in range(10)]
+    json, asked = Json(b"[" + b" " * 200_000 + b"]"), "gzip"
+    gone, *others = [asyncio.create_task(encode(Reply(json=json), asked, 1024)) for _ in range(10)]
     await asyncio.sleep(0)
     gone.cancel()
-    bodies = {id((await other).body) for other in others}
+    bodies = {id((await other)[1]) for other in others}
     assert (len(packings), len(bodies)) == (1, 1)
 
 
 async def test_a_compression_that_failed_is_tried_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    json, asked = Json(b"[" + b" " * 200_000 + b"]"), {"Accept-Encoding": "gzip"}
+    json, asked = Json(b"[" + b" " * 200_000 + b"]"), "gzip"
     with monkeypatch.context() as patch:
         patch.setattr(Json, "packed", Mock(side_effect=MemoryError))
         with pytest.raises(MemoryError):
-            await answer_to(Reply(json=json), asked, 1024)
-    assert gzip.decompress((await answer_to(Reply(json=json), asked, 1024)).body) == json.raw
+            await encode(Reply(json=json), asked, 1024)
+    assert gzip.decompress((await encode(Reply(json=json), asked, 1024))[1]) == json.raw

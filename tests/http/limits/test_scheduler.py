@@ -14,6 +14,7 @@ import pytest
 
 from tests.http.conftest import Api, volume
 from tests.http.guarded import MANAGEMENT, NODE_SECRET, make_token, served, waiting, with_token
+from tests.http.wire.helpers import all_of, connect, request
 from tests.process.agents import until
 from volstore.api.volumes import lists
 from volstore.core.state import State
@@ -190,6 +191,7 @@ async def test_new_connections_and_costly_requests_wait_for_a_turn(
     [
         ("GET", "volume/csi/of-default", GREEDY, ["token"]),
         ("GET", "volume/csi/of-default", MANAGEMENT, []),
+        ("GET", "volume/csi/of-default?index=0", MANAGEMENT, ["address"]),
         ("GET", "node/n1/work", NODE_SECRET, ["node"]),
         ("GET", "status/peers", "", ["address"]),
         ("PUT", "acl/bootstrap", "", ["address"]),
@@ -219,8 +221,11 @@ async def test_a_long_head_is_parsed_in_a_turn(guarded: Api, monkeypatch: pytest
         assert (INPUT_SECONDS in waited) == (length > SMALL_INPUT)
 
 
-async def test_woken_readers_and_streams_take_turns_in_a_crowd(guarded: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    index, reader = guarded.registry.state.index, with_token(GREEDY)
+@pytest.mark.parametrize("secret", [GREEDY, MANAGEMENT])
+async def test_woken_readers_and_streams_take_turns_in_a_crowd(
+    guarded: Api, monkeypatch: pytest.MonkeyPatch, secret: str
+) -> None:
+    index, reader = guarded.registry.state.index, with_token(secret)
     read = asyncio.create_task(guarded.get(f"/v1/volume/csi/v?index={index}", **reader))
     async with guarded.request("GET", f"/v1/event/stream?topic=CSIVolume&index={index + 1}", **reader) as stream:
         await stream.content.readline()
@@ -230,6 +235,30 @@ async def test_woken_readers_and_streams_take_turns_in_a_crowd(guarded: Api, mon
         assert (await guarded.do("PUT", "/v1/volumes", json=volume("v"), **with_token(MANAGEMENT)))[0] == 200
         assert ((await read)[0], b"CSIVolumeRegistered" in await stream.content.readline()) == (200, True)
     assert callers.count("token") == 2
+
+
+async def test_without_access_control_only_blocking_queries_take_turns_in_a_crowd(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await api.report_node()
+    index = await api.register("v")
+    callers = noted_turns(api, monkeypatch)
+    monkeypatch.setattr(api.server._scheduler, "is_used_up", lambda: True)
+    assert ((await api.get("/v1/volume/csi/v"))[0], callers) == (200, [])
+    read = asyncio.create_task(api.get(f"/v1/volume/csi/v?index={index}"))
+    await waiting(api)
+    assert set(callers) == {"address"}
+    callers.clear()
+    await api.register("v", Context={"changed": "yes"})
+    assert ((await read)[0], callers) == (200, ["address"])
+
+
+async def test_pipelined_requests_of_strangers_take_turns(guarded: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    callers = noted_turns(guarded, monkeypatch)
+    monkeypatch.setattr(guarded.server._scheduler, "is_used_up", lambda: True)
+    last = request("GET", "/nowhere", headers=b"Connection: close\r\n")
+    assert (await all_of(await connect(guarded), request("GET", "/nowhere") * 3 + last)).count(b" 404 ") == 4
+    assert callers == ["address"] * 3
 
 
 async def test_each_turn_of_the_loop_has_its_own_part_for_light_requests(monkeypatch: pytest.MonkeyPatch) -> None:

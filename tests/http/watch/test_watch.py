@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import sys
+from itertools import pairwise
 from typing import Any
 
 import pytest
@@ -19,6 +20,7 @@ from volstore.core.store.errors import Overloaded
 from volstore.core.store.rows import RowChanged
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Volume
+from volstore.http.limits.table import WOKEN_AT_ONCE
 from volstore.http.watch.waiters import ListTopic, RowTopic, Topic, Watch
 
 CLAIM = Claim(allocation_id="a", node_id="n1", mode=0)
@@ -261,6 +263,20 @@ async def test_ten_thousand_waiters_share_a_few_timers(monkeypatch: pytest.Monke
     assert timers <= 40
     watch.close()
     await asyncio.gather(*waiting)
+
+
+async def test_a_crowd_is_woken_over_several_passes_of_the_loop_in_the_order_of_its_arrival() -> None:
+    watch = VolumeWatch()
+    waiting = [_waiter(watch, THIS, "p1") for _ in range(4 * WOKEN_AT_ONCE)]
+    await _started(watch, len(waiting))
+    watch.notify([VolumeChanged(PLAIN, CLAIMED)])
+    ended = [0]
+    while len(watch):
+        await asyncio.sleep(0)
+        ended.append(len(waiting) - len(watch))
+        assert all(task.done() for task in waiting[: ended[-1]])
+    assert max(later - earlier for earlier, later in pairwise(ended)) == WOKEN_AT_ONCE
+    watch.close()
 
 
 async def _ends(watch: Watch, until: float) -> float:

@@ -13,6 +13,11 @@ GET = b"GET /v1/regions HTTP/1.1\r\nHost: x\r\n\r\n"
 Connected = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
+def request(method: str, target: str, body: bytes = b"", headers: bytes = b"") -> bytes:
+    length = f"Content-Length: {len(body)}\r\n".encode() if body else b""
+    return f"{method} {target} HTTP/1.1\r\nHost: x\r\n".encode() + headers + length + b"\r\n" + body
+
+
 async def connect(api: Api, local: str = "127.0.0.1") -> Connected:
     host, port = api.url.removeprefix("http://").split(":")
     return await asyncio.open_connection(host, int(port), local_addr=(local, 0))

@@ -1,4 +1,4 @@
-"""Fails when an upgrade of aiohttp changes the private names that `over_aiohttp.py` uses."""
+"""Fails when an upgrade of aiohttp changes the private names that `connection.py` uses."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.process.agents import until
 from volstore.http.limits.capacity import Admission, Ticket
 from volstore.http.limits.scheduler import Scheduler
 from volstore.http.server.settings import HttpSettings
-from volstore.http.wire.over_aiohttp import Connection
+from volstore.http.wire.connection import Connection
 
 
 async def test_a_name_that_is_private_in_aiohttp_means_what_it_did() -> None:
@@ -48,11 +48,13 @@ async def test_a_name_that_is_private_in_aiohttp_means_what_it_did() -> None:
     await handling.wait()
     assert (ours.heads_read, ours.waits_for_head, ours._head_bytes) == (1, False, 0)
 
+    assert not ours.has_queued_requests
+    writer.write(head)
+    await until(lambda: ours.has_queued_requests)
+
     go_on.set()
     await until(lambda: ours.waits_for_head)
-    assert ours.heads_read == 1
-    writer.write(head)
-    await until(lambda: ours.heads_read == 2 and ours.waits_for_head)
+    assert (ours.heads_read, ours.has_queued_requests) == (2, False)
 
     ours.close()
     assert ours.is_closing

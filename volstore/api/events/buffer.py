@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import builtins
 from bisect import bisect_left
-from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
@@ -22,9 +21,6 @@ from volstore.core.nodes.rows import Plugin
 from volstore.core.state import State
 from volstore.core.store.errors import Overloaded
 from volstore.http import toolkit as http
-
-WOKEN_AT_ONCE = 256
-"""At most so many streams are woken in one pass of the event loop, which is about 5 ms of work."""
 
 Subject = tuple[str, str]
 """A subject is a topic together with a key."""
@@ -61,7 +57,7 @@ class Sleepers:
         self.place = Place(0, 0)
         self.groups: dict[frozenset[Subject], _Group] = {}
         self._by_subject: dict[Subject, dict[_Group, None]] = {}
-        self._woken: deque[http.Waiter] = deque()
+        self._waking = http.Waking()
         self._deadlines = http.Deadlines()
 
     async def sleep(self, subjects: frozenset[Subject], until: float) -> Place:
@@ -114,14 +110,7 @@ class Sleepers:
             return
         group.woken_at = self.place
         del self.groups[group.subjects]
-        if not self._woken:
-            asyncio.get_running_loop().call_soon(self._wake_some)
-        self._woken.extend(group.waiters)
-
-    def _wake_some(self) -> None:
-        http.wake(self._woken.popleft() for _ in range(min(WOKEN_AT_ONCE, len(self._woken))))
-        if self._woken:
-            asyncio.get_running_loop().call_soon(self._wake_some)
+        self._waking.wake(group.waiters)
 
 
 MOST_INDEXES = 100_000

@@ -81,7 +81,7 @@ async def _ready_to_verify(call: http.Call) -> None:
     """If many requests are waiting, wait until the scheduler gives this caller a slice, because checking a signature is
     costly.
     """
-    if call.is_in_a_crowd():
+    if call.takes_turns() and call.is_in_a_crowd():
         await call.wait_for_slice()
 
 

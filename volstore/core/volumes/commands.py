@@ -23,7 +23,6 @@ from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 from volstore.core.volumes import merging
 from volstore.core.volumes import rows as volume_rows
-from volstore.core.volumes.merging import reads_as_init_writes as reads_as_init_writes
 
 # Registering.
 

@@ -47,14 +47,12 @@ def secret_of(headers: Mapping[str, str]) -> str:
 
 
 class _Found(Struct, frozen=True):
-    """A caller's token in the state of `index`, and the log time at which the token expires (0 for never)."""
+    """A caller's token in some state, with what follows from it. `expiry` is in log time, and 0 means never."""
 
-    index: int
-    token: AclToken | None = None
-    expiry: int = 0
-
-
-_NOTHING_FOUND = _Found(index=-1)
+    token: AclToken
+    expiry: int
+    rights: Rights
+    name: str
 
 
 class HttpCaller:
@@ -64,7 +62,17 @@ class HttpCaller:
     state's log time, whichever is later. The repr hides the fields, because they include the hash of a secret.
     """
 
-    __slots__ = ("_accessor_id", "_clock", "_found", "_secret_hash", "_shown", "address", "node_id", "restricted")
+    __slots__ = (
+        "_accessor_id",
+        "_clock",
+        "_found",
+        "_found_at",
+        "_secret_hash",
+        "_shown",
+        "address",
+        "node_id",
+        "restricted",
+    )
 
     def __init__(self, secret: str = "", address: str = "", *, restricted: bool, clock: Clock = lambda: 0) -> None:
         self.restricted = restricted
@@ -73,7 +81,8 @@ class HttpCaller:
         self._clock = clock
         self._accessor_id = ""
         self._shown = b""
-        self._found = _NOTHING_FOUND
+        self._found: _Found | None = None
+        self._found_at = -1
         self.node_id = ""
         """The ID of the node whose secret the caller showed, once `identity` has run. It is "" for other callers."""
 
@@ -97,34 +106,36 @@ class HttpCaller:
     def now(self, state: State) -> int:
         return max(self._clock(), state.log_time)
 
-    def _token(self, state: State) -> AclToken | None:
-        """Return the caller's token, unless it is unknown or has expired.
+    def _find(self, state: State) -> _Found | None:
+        """Find the caller's token, unless it is unknown or has expired.
 
         A request asks many times, so the token is looked up again only after a command has changed the state.
         """
         if not self._secret_hash:
             return None
+        if self._found_at != state.index:
+            access, self._found, self._found_at = state.access, None, state.index
+            if token := access.token_of(self._secret_hash, state.log_time):
+                rights = Rights(access.acl(token), token)
+                self._found = _Found(token, access.expiry(token), rights, access.origin(token).holder)
         found = self._found
-        if found.index != state.index:
-            token = state.access.token_of(self._secret_hash, state.log_time)
-            found = self._found = _Found(state.index, token, state.access.expiry(token) if token else 0)
-        if found.token is None or 0 < found.expiry <= self.now(state):
+        if found is None or 0 < found.expiry <= self.now(state):
             return None
         self._accessor_id = found.token.accessor_id
-        return found.token
+        return found
 
     def rights(self, state: State) -> Rights:
         """Return the caller's rights in `state`. Raises Denied if the token is unknown, removed or expired."""
-        if token := self._token(state):
-            return Rights(state.access.acl(token), token)
+        if found := self._find(state):
+            return found.rights
         rights = rights_of(state, self.identity(state), state.log_time)
         if rights is None:
             raise Denied(*TOKEN_NOT_FOUND)
         return rights
 
     def is_management(self, state: State) -> bool:
-        token = self._token(state)
-        return token is not None and token.type == MANAGEMENT_TYPE
+        found = self._find(state)
+        return found is not None and found.token.type == MANAGEMENT_TYPE
 
     def identity(self, state: State) -> Caller | None:
         """The identity whose rights `apply` checks for a write; None while access control is off. Raises Denied as
@@ -133,8 +144,8 @@ class HttpCaller:
             return None
         if not self._secret_hash:
             return Caller()
-        if token := self._token(state):
-            return Caller(accessor_id=token.accessor_id)
+        if found := self._find(state):
+            return Caller(accessor_id=found.token.accessor_id)
         if node_id := state.access.node_of(self._secret_hash):
             self.node_id = node_id
             return Caller(node_secret_hash=self._secret_hash)
@@ -177,8 +188,8 @@ class HttpCaller:
         A session counts as its token, and all tokens of one user's logins count as one caller. Otherwise a caller could
         multiply its limits.
         """
-        if token := self._token(state):
-            return state.access.origin(token).holder
+        if found := self._find(state):
+            return found.name
         try:
             identity = self.identity(state)
         except Denied:

@@ -1,4 +1,4 @@
-"""Replies, independent of aiohttp: JSON bytes with their compressed form, and the reply around them."""
+"""An endpoint's reply: JSON bytes with their compressed form, and the reply around them."""
 
 from __future__ import annotations
 

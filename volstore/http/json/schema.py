@@ -84,11 +84,12 @@ class Names:
     WriteRequest does.
     """
 
-    __slots__ = ("_by_fold", "_expected", "_members", "_near", "_passed", "_with_namespace")
+    __slots__ = ("_by_fold", "_expected", "_known", "_members", "_near", "_with_namespace")
 
     def __init__(self, members: Iterable[str], passed: Iterable[str] = (), *, with_namespace: bool = False) -> None:
-        self._members, self._passed = frozenset(members), frozenset(passed)
-        self._by_fold = {name.lower(): name for name in (*self._passed, *self._members)}
+        self._members = frozenset(members)
+        self._by_fold = {name.lower(): name for name in (*passed, *self._members)}
+        self._known = self._members.union(self._by_fold.values())
         self._expected = ", ".join(sorted(self._members))
         self._with_namespace = with_namespace
         self._near: NearMisses | None = None
@@ -99,7 +100,7 @@ class Names:
             return value
         found: dict[str, Any] = {}
         for name, member in value.items():
-            meant = name if name in self._members else self._by_fold.get(name.lower(), "")
+            meant = name if name in self._known else self._by_fold.get(name.lower(), "")
             if not meant:
                 if member:
                     try:

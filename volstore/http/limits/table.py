@@ -27,6 +27,13 @@ FEW_CONNECTIONS = 10
 RESERVED_CONNECTIONS = 10
 """One in so many connections is reserved for clients that have few."""
 
+MOST_HEADERS = 100
+PIPELINED_BYTES = 64 * KIB
+"""A connection isn't read any further once so many bytes have arrived behind the request that is being answered.
+
+The reading doesn't pause at once, because the event loop notices a hang-up only while it reads.
+"""
+
 SMALL_BODY = 64 * KIB
 RESERVED_FOR_SMALL = 4
 """One part in so many of the memory for request bodies is reserved for small bodies."""
@@ -82,6 +89,8 @@ Without a limit, a round in which the process was paused would cause a very long
 """
 FREE_SECONDS = 0.008
 """In each pass of the event loop, light requests run for so many seconds before they must wait for the scheduler."""
+WOKEN_AT_ONCE = 256
+"""At most so many blocking queries, and so many streams, are woken in one pass of the event loop."""
 BUSY_WRITES = 8
 """With so many writes in flight, each pass of the event loop is long anyway."""
 

@@ -106,15 +106,19 @@ class Call(msgspec.Struct, frozen=True, gc=False):
         """Tell whether even light work must wait for the scheduler. That is so once this pass of the event loop is used
         up and, with `queues`, while the caller has earlier work waiting.
 
-        A management token never waits here, and nobody does without access control, because such callers could do worse
+        Blocking queries and streams must ask this whoever their caller is, because one change can wake thousands.
+        """
+        scheduler = self.service.scheduler
+        waiting = scheduler.work.callers if queues else ()
+        return scheduler.is_used_up() or (bool(waiting) and self.caller.name(self.service.registry.state) in waiting)
+
+    def takes_turns(self) -> bool:
+        """Tell whether the caller's other light requests wait in a crowd too.
+
+        Those of a management token don't, and nobody's do without access control, because such callers could do worse
         anyway.
         """
-        if not self.caller.restricted:
-            return False
-        scheduler, state = self.service.scheduler, self.service.registry.state
-        waiting = scheduler.work.callers if queues else ()
-        is_crowded = scheduler.is_used_up() or (bool(waiting) and self.caller.name(state) in waiting)
-        return is_crowded and not self.caller.is_management(state)
+        return self.caller.restricted and not self.caller.is_management(self.service.registry.state)
 
     def in_slices(self) -> AbstractContextManager[None]:
         """Charge each `next_slice` inside the block to this caller."""

@@ -129,7 +129,7 @@ class Pipeline:
     async def _authorized(self, endpoint: Read, call: Call) -> Contact:
         """Pass the barrier, and then check the rights on the current state."""
         contact = await self._barrier(call)
-        if endpoint.is_costly or (call.caller.restricted and call.is_in_a_crowd()):
+        if endpoint.is_costly or (call.takes_turns() and call.is_in_a_crowd()):
             await call.wait_for_slice()
         if not call.caller.restricted:
             return contact

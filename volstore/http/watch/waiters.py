@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 import math
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Collection, Hashable, Iterable, Iterator
 from typing import Generic, TypeVar
 
@@ -26,6 +26,7 @@ from volstore.core.events import (
 from volstore.core.state import State
 from volstore.core.store.errors import Overloaded
 from volstore.core.store.rows import RowChanged
+from volstore.http.limits.table import WOKEN_AT_ONCE
 
 MAX_WAITERS = 50_000
 
@@ -224,6 +225,23 @@ def wake(waiters: Iterable[Waiter]) -> None:
             waiter.set_result(None)
 
 
+class Waking:
+    """Wakes waiters in the order in which they are given, and only a few in each pass of the event loop."""
+
+    def __init__(self) -> None:
+        self._queue: deque[Waiter] = deque()
+
+    def wake(self, waiters: Collection[Waiter]) -> None:
+        if waiters and not self._queue:
+            asyncio.get_running_loop().call_soon(self._wake_some)
+        self._queue.extend(waiters)
+
+    def _wake_some(self) -> None:
+        wake(self._queue.popleft() for _ in range(min(WOKEN_AT_ONCE, len(self._queue))))
+        if self._queue:
+            asyncio.get_running_loop().call_soon(self._wake_some)
+
+
 def _bucket(until: float) -> int:
     return math.ceil(until * BUCKETS_PER_SECOND)
 
@@ -251,6 +269,7 @@ class Watch:
         self._lists: dict[str, InNamespaces[ListTopic]] = {}
         self._readers: dict[Source, dict[asyncio.Future[None], None]] = {}
         self._deadlines = Deadlines()
+        self._waking = Waking()
 
     def __len__(self) -> int:
         """The number of waiters."""
@@ -298,7 +317,7 @@ class Watch:
             for topic in list(self._concerned(event)):
                 self._wake(topic)
             if isinstance(event, RowChanged):
-                wake(self._readers.get((event.kind, event.id), ()))
+                self._waking.wake(self._readers.get((event.kind, event.id), ()))
 
     def defers(self, state: State, topic: Topic, parent: str, index: int) -> bool:
         """Whether a query must wait although its answer has changed since `index`.
@@ -347,7 +366,7 @@ class Watch:
         if group is None:
             return 0
         self._forget(topic, group)
-        wake(group.waiters)
+        self._waking.wake(group.waiters)
         return len(group.waiters)
 
     def _join(self, topic: Topic, parent: str, waiter: asyncio.Future[None]) -> None:

@@ -1,1 +1,1 @@
-"""Converts between bytes on a connection and requests and answers, with a fast parser and with aiohttp's."""
+"""HTTP over aiohttp: the listener, connections with their limits, the parts of a request, and responses."""

@@ -1,39 +1,40 @@
-"""HTTP through aiohttp, for all that the fast path leaves: connections with their limits, requests, and answers."""
+"""A client's connection. aiohttp parses and answers its requests, and this module adds limits on time and memory."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import select
 from collections import deque
 from contextlib import suppress
-from functools import partial
 from typing import Any
 
 import structlog
-from aiohttp import HttpVersion10, web
+from aiohttp import StreamReader, web
 from aiohttp.http_exceptions import BadHttpMessage, HttpProcessingError, LineTooLong
-from aiohttp.web_request import BaseRequest
 
-from volstore.core.store.errors import ApiError
-from volstore.http.json.reader import PIECE_BYTES
-from volstore.http.json.replies import Stream
-from volstore.http.limits.capacity import Outgoing, Share, Ticket
+from volstore.http.limits.capacity import Ticket
 from volstore.http.limits.scheduler import FairQueue
-from volstore.http.limits.table import INPUT_SECONDS, LARGE_ANSWER, LARGE_INPUT, MANY_LINES, SMALL_INPUT
-from volstore.http.server.declaration import Endpoint
+from volstore.http.limits.table import (
+    INPUT_SECONDS,
+    LARGE_INPUT,
+    MANY_LINES,
+    MOST_HEADERS,
+    PIPELINED_BYTES,
+    SMALL_INPUT,
+)
 from volstore.http.server.settings import HttpSettings
-from volstore.http.wire.answers import FAREWELL, Answer, last_words
-from volstore.http.wire.request import MOST_HEADERS, Request, too_large
+from volstore.http.wire.answers import FAREWELL, last_words
+from volstore.http.wire.request import headers_too_large, url_too_long
 
-_LARGE_BODY_DEADLINE = 600.0
-_JOINED_APART = 1024 * 1024
-"""From this number of bytes on, `bytes.join` lets other threads run."""
+_HANG_UP_CHECKS = 1.0
+"""The seconds between two checks for a hang-up while pipelined input has paused the reading."""
 
 _log = structlog.get_logger("volstore.http")
 
 
 def _has_many_lines(data: bytes) -> bool:
-    return data.count(b"\n") > MANY_LINES
+    return len(data) > MANY_LINES and data.count(b"\n") > MANY_LINES
 
 
 def _drop_cancellation(task: asyncio.Task[None]) -> None:
@@ -63,6 +64,11 @@ class _Handler(web.RequestHandler):
     def waits_for_head(self) -> bool:
         """Whether no request is being handled. Between two requests, the handler's task waits for `_waiter`."""
         return self._request_count == 0 or (self._waiter is not None and not self._waiter.done())
+
+    @property
+    def has_queued_requests(self) -> bool:
+        """Whether aiohttp has parsed requests whose handlers haven't begun."""
+        return bool(self._messages)
 
     @property
     def is_closing(self) -> bool:
@@ -97,9 +103,24 @@ class Connection(_Handler):
     connection began), and within the size limits. The connection is closed after `idle_timeout` without a request, or
     after `send_deadline` without progress of an answer. aiohttp itself limits only the idle time. Large pieces wait in
     `queue`, and reading pauses meanwhile.
+
+    Input that follows a complete request is *pipelined*, and stays unparsed until that request is answered. aiohttp
+    would otherwise read up to 32 further requests with their bodies, and no limit would count that memory.
     """
 
-    __slots__ = ("_head_bytes", "_head_timer", "_limits", "_queue", "_send_timer", "_taking", "_ticket", "_untaken")
+    __slots__ = (
+        "_body",
+        "_hang_up_timer",
+        "_head_bytes",
+        "_head_timer",
+        "_limits",
+        "_pipelined",
+        "_queue",
+        "_send_timer",
+        "_taking",
+        "_ticket",
+        "_untaken",
+    )
 
     def __init__(
         self, server: web.Server, ticket: Ticket, limits: HttpSettings, queue: FairQueue, **options: Any
@@ -121,6 +142,10 @@ class Connection(_Handler):
         self._head_bytes = 0
         self._head_timer: asyncio.TimerHandle | None = None
         self._send_timer: asyncio.TimerHandle | None = None
+        self._body: StreamReader | None = None
+        """The body of the request that is being answered."""
+        self._pipelined = b""
+        self._hang_up_timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -128,6 +153,8 @@ class Connection(_Handler):
 
     def connection_lost(self, exc: BaseException | None) -> None:
         self._ticket.give_back()
+        self._body = None
+        self._pop_pipelined()
         self._untaken.clear()
         if self._taking is not None:
             self._taking.cancel()
@@ -138,14 +165,68 @@ class Connection(_Handler):
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
-        # aiohttp calls this with empty data to continue with its own buffer.
-        if data and (self._untaken or self._is_costly(data)) and not self.is_closing:
+        if not data or self.is_closing:  # aiohttp calls this with empty data to continue with its own buffer.
+            self._take(data)
+        elif self._has_complete_request():
+            self._pipelined += data
+            if len(self._pipelined) > PIPELINED_BYTES:
+                self._pause_transport_reading()
+                if self._hang_up_timer is None:
+                    self._plan_hang_up_check()
+        elif self._untaken or self._is_costly(data):
             if not self._untaken:
                 self._taking = asyncio.create_task(self._take_in_slices())
             self._untaken.append(data)
             self._pause_transport_reading()
         else:
             self._take(data)
+
+    def start_request(self, request: web.BaseRequest) -> None:
+        """The handler of each request must call this first."""
+        self._body = request.content
+        if self._pipelined:
+            self._take_pipelined()
+
+    async def finish_response(
+        self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
+    ) -> tuple[web.StreamResponse, bool]:
+        finished = await super().finish_response(request, resp, start_time)
+        self._body = None
+        if self._pipelined:
+            self._take_pipelined()
+        return finished
+
+    def _has_complete_request(self) -> bool:
+        """Whether the next answer needs no further input."""
+        return self.has_queued_requests or (self._body is not None and self._body.is_eof())
+
+    def _take_pipelined(self) -> None:
+        if not self._has_complete_request():
+            self.data_received(self._pop_pipelined())
+            if not self.pauses_reading:
+                self._resume_transport_reading()
+
+    def _pop_pipelined(self) -> bytes:
+        if self._hang_up_timer is not None:
+            self._hang_up_timer.cancel()
+            self._hang_up_timer = None
+        data, self._pipelined = self._pipelined, b""
+        return data
+
+    def _plan_hang_up_check(self) -> None:
+        self._hang_up_timer = asyncio.get_running_loop().call_later(_HANG_UP_CHECKS, self._check_for_hang_up)
+
+    def _check_for_hang_up(self) -> None:
+        """Ask the kernel whether the client has hung up. The event loop can't notice that while reading is paused, so
+        a blocking query would keep its place among the waiters."""
+        if self.transport is None:
+            return
+        poll = select.poll()
+        poll.register(self.transport.get_extra_info("socket").fileno(), select.POLLRDHUP)
+        if poll.poll(0):
+            self._abort()
+        else:
+            self._plan_hang_up_check()
 
     def _is_costly(self, data: bytes) -> bool:
         is_long_head = len(data) > SMALL_INPUT and self.waits_for_head and data.find(b"\r\n\r\n", 0, SMALL_INPUT) < 0
@@ -173,7 +254,7 @@ class Connection(_Handler):
             self._resume_transport_reading()
 
     def _resume_transport_reading(self) -> None:
-        if not self._untaken:
+        if not self._untaken and len(self._pipelined) <= PIPELINED_BYTES:
             super()._resume_transport_reading()
 
     def _take(self, data: bytes) -> None:
@@ -187,7 +268,7 @@ class Connection(_Handler):
             self._head_bytes += len(data)
             # The request line and line ends don't count as headers, but they need a limit, too.
             if self._head_bytes > self._limits.max_header_bytes + self._limits.max_url_bytes + 1024:
-                self._last_words(431, "Request Header Fields Too Large", _headers_too_large(self._limits))
+                self._last_words(431, "Request Header Fields Too Large", headers_too_large(self._limits))
             elif self._head_timer is None:
                 self._await_head()
 
@@ -200,16 +281,16 @@ class Connection(_Handler):
         self._sent()
 
     def handle_error(
-        self, request: BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
+        self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
     ) -> web.StreamResponse:
         """Answer bytes that aiohttp can't parse with our own status and a text of one line."""
         response = super().handle_error(request, status, exc, message)
         if isinstance(exc, HttpProcessingError):
             exc.__traceback__ = None  # The traceback is part of a reference cycle that holds the request's bytes.
         if isinstance(exc, LineTooLong) and exc.args[1] == self.max_line_size:
-            status, text = 414, _url_too_long(self._limits)
+            status, text = 414, url_too_long(self._limits)
         elif isinstance(exc, LineTooLong) or (isinstance(exc, BadHttpMessage) and "many headers" in exc.message):
-            status, text = 431, _headers_too_large(self._limits)
+            status, text = 431, headers_too_large(self._limits)
         elif status == 400:
             reason = "".join(filter(str.isprintable, (message or "").strip().partition("\n")[0]))[:200]
             text = f"validation: this is not HTTP/1.1 as RFC 9112 has it: {reason}"
@@ -259,19 +340,8 @@ class Connection(_Handler):
 
     def _abort(self) -> None:
         """Drop the connection at once. close() would wait for a client that doesn't read."""
-        self._send_timer = None
         if self.transport is not None:
             self.transport.abort()
-
-
-def _url_too_long(limits: HttpSettings) -> str:
-    return f"validation: the URL is longer than {limits.max_url_bytes} bytes"
-
-
-def _headers_too_large(limits: HttpSettings) -> str:
-    return (
-        f"validation: the headers are more than {MOST_HEADERS}, or larger than {limits.max_header_bytes} bytes in all"
-    )
 
 
 class ConnectionLog(logging.Logger):
@@ -283,121 +353,3 @@ class ConnectionLog(logging.Logger):
             _log.debug("http_malformed_request", why=str(exc_info)[:200])
         else:
             _log.error("http_connection_failed", what=str(msg), exc_info=exc_info)
-
-
-class AiohttpRequest(Request):
-    """A request whose head aiohttp has parsed."""
-
-    __slots__ = ("_request",)
-    is_plain = False
-
-    def __init__(self, request: BaseRequest) -> None:
-        sent = request.raw_path  # It may be the whole URL, as for a proxy.
-        target = sent.partition("#")[0] if sent.startswith("/") else request.rel_url.raw_path_qs
-        super().__init__(request.method, target, request.headers, b"", request.remote or "")
-        self._request = request
-
-    def check_head(self, settings: HttpSettings) -> None:
-        """Check the size of the head exactly. aiohttp's parser checks only each header by itself."""
-        request = self._request
-        if request.version < HttpVersion10:  # HTTP/0.9 has no headers, so nothing else would work.
-            raise ApiError(400, "validation: HTTP/1.1 is spoken here")
-        if len(request.raw_path) > settings.max_url_bytes:
-            raise ApiError(414, _url_too_long(settings))
-        if sum(len(name) + len(value) for name, value in request.raw_headers) > settings.max_header_bytes:
-            raise ApiError(431, _headers_too_large(settings))
-
-    def has_body(self) -> bool:
-        return self._request.body_exists
-
-    async def receive(self, endpoint: Endpoint, limit: int, body_deadline: float, share: Share) -> bytes:
-        """Receive the whole body.
-
-        A backup gets more time and isn't counted in `share`. Few callers may send one, and it is larger than all other
-        bodies together.
-        """
-        request = self._request
-        is_backup = endpoint.largest_body > PIECE_BYTES
-        within = _LARGE_BODY_DEADLINE if is_backup else body_deadline
-        encoding = request.headers.get("Content-Encoding", "identity")
-        if encoding.lower() != "identity":
-            raise ApiError(400, "validation: this Content-Encoding is not supported; send the body as it is")
-        if request.content_length is not None and request.content_length > limit:
-            raise too_large(limit)
-        if _expects_continue(request):
-            await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-            request.writer.output_size = 0
-        pieces, tail, size = list[bytes](), bytearray(), 0
-        try:
-            async with asyncio.timeout(within):
-                while chunk := await request.content.readany():
-                    size += len(chunk)
-                    if size > limit:
-                        raise too_large(limit)
-                    if not is_backup:
-                        share.add(chunk)
-                    if len(tail) + len(chunk) < LARGE_INPUT:
-                        tail += chunk  # Tiny pieces would take many times their size.
-                    else:
-                        pieces += bytes(tail), chunk
-                        tail.clear()
-        except TimeoutError:
-            raise ApiError(408, f"the body did not come within {within:g} s") from None
-        except web.RequestPayloadError:
-            raise ApiError(400, "validation: the body broke off or is not framed as its headers say") from None
-        pieces.append(bytes(tail))
-        return b"".join(pieces) if size < _JOINED_APART else await asyncio.to_thread(b"".join, pieces)
-
-
-def _expects_continue(request: BaseRequest) -> bool:
-    return request.headers.get("Expect", "").lower() == "100-continue"
-
-
-async def respond(request: BaseRequest, answer: Answer, outgoing: Outgoing) -> web.StreamResponse:
-    """Send `answer`. A large answer goes through `outgoing`, which limits the memory of all large answers."""
-    status, headers, body, stream = answer.status, answer.headers, answer.body, answer.stream
-    if stream is not None:
-        return await _pour(request, web.StreamResponse(status=status, headers=headers), stream)
-    large = len(body) >= LARGE_ANSWER and request.method != "HEAD"
-    response = (
-        web.StreamResponse(status=status, headers=headers)
-        if large
-        else web.Response(status=status, headers=headers, body=body)
-    )
-    if not request.content.is_eof() and not _can_skip_body(request):
-        response.force_close()
-    if large:
-        response.content_length = len(body)
-        with suppress(ConnectionError):  # aiohttp notices by itself that the client has left.
-            await response.prepare(request)
-            await outgoing.send(body, response.write, partial(_abort, request), request.remote or "")
-    return response
-
-
-def _can_skip_body(request: BaseRequest) -> bool:
-    """Whether the connection is good for another request, although this one's body wasn't read.
-
-    A client that waits for "100 Continue" may or may not send its body. A large body waits for the scheduler, and
-    aiohttp closes the connection if that takes long.
-    """
-    return (
-        not _expects_continue(request) and request.content_length is not None and request.content_length < LARGE_INPUT
-    )
-
-
-def _abort(request: BaseRequest) -> None:
-    if request.transport is not None:
-        request.transport.abort()
-
-
-async def _pour(request: BaseRequest, response: web.StreamResponse, stream: Stream) -> web.StreamResponse:
-    """Send all of `stream`; for HEAD only its headers."""
-    response.force_close()
-    try:
-        await response.prepare(request)
-        while request.method != "HEAD" and (piece := await stream.read()):
-            await response.write(piece)
-        await response.write_eof()
-    finally:
-        stream.close()
-    return response
