@@ -52,7 +52,7 @@ def test_a_server_that_replaces_another_has_its_safeguards_and_the_old_one_leave
 
         first, second = (tomllib.loads((site.folder / name / "volstore.toml").read_text()) for name in ("s1", "s2"))
         of_variables = {"heartbeat_interval", "election_timeout_min", "election_timeout_max"}
-        assert (first.keys() | of_variables, second["raft_multiplier"]) == (second.keys(), 4)
+        assert (first.keys() | of_variables, second["raft_multiplier"]) == (second.keys(), 2)
         assert (site.folder / "s1/data.keys").read_text() != (site.folder / "s2/data.keys").read_text()
         assert not [problem for problem in site.problems("s2") if "differ" in problem]
         assert status_of(site.client("s2", secret=""), "GET", "/v1/metrics") == 403

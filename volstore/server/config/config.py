@@ -33,7 +33,7 @@ _NONE_BY_DEFAULT = (
 )
 _TLS_FILES = ("tls_ca_file", "tls_cert_file", "tls_key_file")
 RAFT_TIMES = ("heartbeat_interval", "election_timeout_min", "election_timeout_max")
-SETUP_RAFT_MULTIPLIER = 4
+SETUP_RAFT_MULTIPLIER = 2
 """`volstore setup` gives a new cluster this raft_multiplier, and drills and benches use it too.
 
 It is the smallest value that elects no leader needlessly, neither on a busy host nor with thousands of blocking
