@@ -48,13 +48,11 @@ async def test_a_name_that_is_private_in_aiohttp_means_what_it_did() -> None:
     await handling.wait()
     assert (ours.heads_read, ours.waits_for_head, ours._head_bytes) == (1, False, 0)
 
-    assert not ours.has_queued_requests
-    writer.write(head)
-    await until(lambda: ours.has_queued_requests)
-
     go_on.set()
     await until(lambda: ours.waits_for_head)
-    assert (ours.heads_read, ours.has_queued_requests) == (2, False)
+    assert ours.heads_read == 1
+    writer.write(head)
+    await until(lambda: ours.heads_read == 2 and ours.waits_for_head)
 
     ours.close()
     assert ours.is_closing
@@ -88,6 +86,7 @@ async def test_what_a_client_left_behind_is_freed_without_the_garbage_collector(
     connections: list[weakref.ref[Connection]] = []
 
     async def handle(request: Any) -> web.Response:
+        request.protocol.start_request(request)
         handling.set()
         if "Wait" in request.headers:
             await loop.create_future()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import random
 from collections.abc import AsyncIterator
 from dataclasses import replace
 
@@ -163,7 +164,7 @@ async def test_little_is_read_behind_a_request_that_waits(api: Api, behind: byte
     waits = [request("GET", f"/v1/volume/csi/v?index={index + n}&wait=30s") for n in range(waiting)]
     writer.write(b"".join(waits))
     await until(lambda: len(api.registry.watch) == 1)
-    (connection,) = (one for one in api.server._runner.server.connections if one._body is not None)
+    (connection,) = (one for one in api.server._runner.server.connections if not one.waits_for_head)
     writer.write(behind * (4_000_000 // len(behind)))
     await until(lambda: not connection.transport.is_reading())
     for number in range(waiting - 1):
@@ -173,6 +174,57 @@ async def test_little_is_read_behind_a_request_that_waits(api: Api, behind: byte
     assert (connection.heads_read, connection.transport.is_reading()) == (waiting, False)
     assert PIPELINED_BYTES < len(connection._pipelined) <= PIPELINED_BYTES + 256 * 1024  # one read of the event loop
     writer.transport.abort()
+
+
+@pytest.mark.parametrize("seed", range(3))
+async def test_pipelined_registers_are_stored_whole_wherever_they_are_cut(api: Api, seed: int) -> None:
+    """A piece arrives in each pass of the event loop, so also between the end of one request and the next handler."""
+    await api.report_node()
+    chance = random.Random(seed)
+    texts = {f"v{number}": chance.randbytes(chance.randint(1, 1500)).hex() for number in range(40)}
+    bodies = {id: json.dumps(volume(id, Parameters={"text": text})).encode() for id, text in texts.items()}
+    waits = b"".join(request("GET", "/v1/volume/csi/absent") for _ in range(3))
+    unsent = b"".join(waits + request("PUT", f"/v1/volume/csi/{id}", body) for id, body in bodies.items())
+    connected = await connect(api)
+    while unsent:
+        size = chance.randint(1, 600)
+        connected[1].write(unsent[:size])
+        unsent = unsent[size:]
+        await asyncio.sleep(0)
+    statuses = [(await answer(connected, b"")).split()[1] for _ in range(4 * len(texts))]
+    connected[1].close()
+    assert statuses == [b"404", b"404", b"404", b"200"] * len(texts)
+    assert {id: api.registry.state.volume("default", id).parameters["text"] for id in texts} == texts
+
+
+@pytest.mark.parametrize(("headers", "status"), [(0, b"408"), (20, b"431")])
+async def test_an_unfinished_head_behind_a_request_has_the_limits_of_any_head(
+    api: Api, headers: int, status: bytes
+) -> None:
+    await api.report_node()
+    index = await api.register("v")
+    api.server.use(replace(SETTINGS, head_deadline=1.0 if status == b"408" else 60.0))
+    connected = await connect(api)
+    connected[1].write(request("GET", f"/v1/volume/csi/v?index={index}"))
+    await until(lambda: len(api.registry.watch) == 1)
+    head = b"GET / HTTP/1.1\r\n" + (b"X: " + b"x" * 3000 + b"\r\n") * headers
+    connected[1].write(head)
+    await until(lambda: any(len(one._pipelined) == len(head) for one in api.server._runner.server.connections))
+    await api.register("v", Context={"changed": "yes"})
+    assert (await answer(connected, b"")).startswith(b"HTTP/1.1 200 ")
+    assert (await all_of(connected)).split()[1] == status
+
+
+async def test_the_body_of_a_refused_request_is_not_taken_for_a_head(api: Api) -> None:
+    api.server.use(replace(SETTINGS, head_deadline=60.0, max_url_bytes=200, max_header_bytes=500))
+    connected = await connect(api)
+    assert (await answer(connected, request("PUT", "/nowhere", bytes(20_000))[:-20_000])).split()[1] == b"404"
+    (connection,) = api.server._runner.server.connections
+    connected[1].write(bytes(20_000))
+    await until(lambda: connection.waits_for_head)
+    assert connection._head_timer is None
+    assert (await answer(connected, request("GET", "/v1/regions"))).split()[1] == b"200"
+    connected[1].close()
 
 
 async def test_light_bodies_are_taken_while_other_bodies_use_up_their_memory(api: Api) -> None:

@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Any
 
 import structlog
-from aiohttp import StreamReader, web
+from aiohttp import EMPTY_PAYLOAD, StreamReader, web
 from aiohttp.http_exceptions import BadHttpMessage, HttpProcessingError, LineTooLong
 
 from volstore.http.limits.capacity import Ticket
@@ -47,10 +47,9 @@ def _drop_cancellation(task: asyncio.Task[None]) -> None:
 class _Handler(web.RequestHandler):
     """aiohttp's handler of a connection, with public names for its private attributes.
 
-    Limiting the time and size of a head needs to know when it is complete and whether aiohttp waits for one. aiohttp
-    has no public API for either. `test_connection.py` fails when a name changes its meaning. Two private methods are
-    also used: `_pause_transport_reading`, and `_resume_transport_reading`, which `Connection` overrides to wait for the
-    scheduler.
+    Limiting the time and size of a head needs to know when it is complete, and aiohttp has no public API for that.
+    `test_connection.py` fails when a name changes its meaning. Two private methods are also used:
+    `_pause_transport_reading`, and `_resume_transport_reading`, which `Connection` overrides to wait for the scheduler.
     """
 
     __slots__ = ()
@@ -59,16 +58,6 @@ class _Handler(web.RequestHandler):
     def heads_read(self) -> int:
         """The number of complete heads so far. aiohttp counts them in `data_received`, before a handler runs."""
         return self._request_count
-
-    @property
-    def waits_for_head(self) -> bool:
-        """Whether no request is being handled. Between two requests, the handler's task waits for `_waiter`."""
-        return self._request_count == 0 or (self._waiter is not None and not self._waiter.done())
-
-    @property
-    def has_queued_requests(self) -> bool:
-        """Whether aiohttp has parsed requests whose handlers haven't begun."""
-        return bool(self._messages)
 
     @property
     def is_closing(self) -> bool:
@@ -92,7 +81,7 @@ class _Handler(web.RequestHandler):
             if (fault := getattr(message, "exc", None)) is not None:
                 fault.__traceback__ = None
         self._messages.clear()
-        if self._task_handler is not None and not self.waits_for_head:
+        if self._task_handler is not None:
             self._task_handler.add_done_callback(_drop_cancellation)
 
 
@@ -109,6 +98,7 @@ class Connection(_Handler):
     """
 
     __slots__ = (
+        "_answered",
         "_body",
         "_hang_up_timer",
         "_head_bytes",
@@ -142,10 +132,29 @@ class Connection(_Handler):
         self._head_bytes = 0
         self._head_timer: asyncio.TimerHandle | None = None
         self._send_timer: asyncio.TimerHandle | None = None
-        self._body: StreamReader | None = None
-        """The body of the request that is being answered."""
+        self._answered = 0
+        self._body: StreamReader = EMPTY_PAYLOAD
+        """The body of the last request whose handler has started."""
         self._pipelined = b""
         self._hang_up_timer: asyncio.TimerHandle | None = None
+
+    @property
+    def unanswered(self) -> int:
+        """The number of requests whose heads are parsed, and whose answers aren't complete."""
+        return self.heads_read - self._answered
+
+    @property
+    def waits_for_head(self) -> bool:
+        return not self.unanswered and self._body.is_eof()
+
+    @property
+    def _holds_input(self) -> bool:
+        """Whether input must stay unparsed, because it follows a complete request or the next handler has yet to start.
+
+        Only `start_request` and `finish_response` can end this, and both then parse the held input first. So no later
+        input can overtake it.
+        """
+        return self.unanswered > 0 and self._body.is_eof()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -153,7 +162,7 @@ class Connection(_Handler):
 
     def connection_lost(self, exc: BaseException | None) -> None:
         self._ticket.give_back()
-        self._body = None
+        self._body = EMPTY_PAYLOAD
         self._pop_pipelined()
         self._untaken.clear()
         if self._taking is not None:
@@ -167,7 +176,7 @@ class Connection(_Handler):
     def data_received(self, data: bytes) -> None:
         if not data or self.is_closing:  # aiohttp calls this with empty data to continue with its own buffer.
             self._take(data)
-        elif self._has_complete_request():
+        elif self._holds_input:
             self._pipelined += data
             if len(self._pipelined) > PIPELINED_BYTES:
                 self._pause_transport_reading()
@@ -191,17 +200,13 @@ class Connection(_Handler):
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
         finished = await super().finish_response(request, resp, start_time)
-        self._body = None
+        self._answered += 1
         if self._pipelined:
             self._take_pipelined()
         return finished
 
-    def _has_complete_request(self) -> bool:
-        """Whether the next answer needs no further input."""
-        return self.has_queued_requests or (self._body is not None and self._body.is_eof())
-
     def _take_pipelined(self) -> None:
-        if not self._has_complete_request():
+        if not self._holds_input:
             self.data_received(self._pop_pipelined())
             if not self.pauses_reading:
                 self._resume_transport_reading()
@@ -260,11 +265,11 @@ class Connection(_Handler):
     def _take(self, data: bytes) -> None:
         if self.is_closing:
             return
-        before = self.heads_read
+        before, is_head = self.heads_read, bool(data) and self.waits_for_head
         super().data_received(data)
         if self.heads_read != before:
             self._head_done()
-        elif self.waits_for_head:
+        elif is_head:
             self._head_bytes += len(data)
             # The request line and line ends don't count as headers, but they need a limit, too.
             if self._head_bytes > self._limits.max_header_bytes + self._limits.max_url_bytes + 1024:
