@@ -90,7 +90,7 @@ WAYS = {
 """For each way to the disk: the commands that prepare it, and the command that needs the owner's consent."""
 
 MOUNTS = """
-ClaimVolume ClaimVolumeV1 ClaimVolumeV2 ClaimVolumeV3 JoinQueue JoinQueueWithOthers MoveVolume
+ClaimVolume ClaimVolumeV1 ClaimVolumeV2 ClaimVolumeV3 JoinQueue JoinQueueAsJob JoinQueueWithOthers MoveVolume
 RegisterVolumes RegisterVolumesV1 RegisterVolumesV2 RegisterVolumesV3
 """
 """These commands register or mount a disk, which docs/security.md allows to whoever knows its ID and its secrets."""

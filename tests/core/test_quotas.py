@@ -25,6 +25,7 @@ STORE_TEXT = {
     "EmptyBin": ON_A_KEPT_VOLUME,
     "JoinNode": "A join token comes from an operator, and expires.",
     "JoinQueue": ONE_TURN_EACH,
+    "JoinQueueAsJob": ONE_TURN_EACH,
     "JoinQueueWithOthers": ONE_TURN_EACH,
     "JoinServer": "A join token for servers gives a management token anyway.",
     "NoteDisk": "It replaces the one row of a registered volume's disk.",

@@ -20,7 +20,7 @@ from volstore.api.common.views import View
 from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.other_disks import telling_of_binned_volumes
 from volstore.core.acl.callers import Rights, may_mount
-from volstore.core.standbys.commands import JoinQueue, JoinQueueWithOthers, LeaveQueue, MoveVolume
+from volstore.core.standbys.commands import JoinQueue, JoinQueueAsJob, JoinQueueWithOthers, LeaveQueue, MoveVolume
 from volstore.core.standbys.inventories import ReportInventory, difference
 from volstore.core.standbys.queue import volumes_of
 from volstore.core.standbys.rows import (
@@ -195,6 +195,7 @@ class _Joining(Struct, frozen=True):
     boot_id: str = ""
     run_id: str = ""
     others: tuple[str, ...] = ()
+    is_job: bool = False
 
 
 class _Report(Struct, frozen=True):
@@ -234,6 +235,7 @@ _JOINING = http.Object(
         "BootID": ("boot_id", IDENTIFIER),
         "RunID": ("run_id", IDENTIFIER),
         "OtherVolumeIDs": ("others", http.ListOf(IDENTIFIER)),
+        "IsJob": ("is_job", http.Boolean()),
     },
 )
 _REPORT = http.Object(
@@ -282,10 +284,9 @@ _MOVE = http.Object(_Move, {"NodeID": ("node_id", IDENTIFIER)})
 async def _join(call: http.Call) -> http.Reply:
     body = http.read_json(call.body, _JOINING)
     standby = body.namespace, body.volume_id, call.path_id(_MISSING_NODE), body.boot_id, body.run_id
+    with_others = JoinQueueAsJob if body.is_job else JoinQueueWithOthers
     with telling_of_binned_volumes(call, body.namespace, (body.volume_id, *body.others)):
-        done = await http.commit(
-            call, JoinQueueWithOthers(*standby, body.others) if body.others else JoinQueue(*standby)
-        )
+        done = await http.commit(call, with_others(*standby, body.others) if body.others else JoinQueue(*standby))
     return done.reply()
 
 

@@ -119,7 +119,7 @@ class Runner:
         service, news = self._service, self._news
         (_, path), *others = service.paths.items()
         asked = {**service.first_use, "Path": path, "Others": dict(others), "HasCgroup": self._cgroup is not None}
-        asked["HasContainers"] = service.has_containers
+        asked["HasContainers"], asked["IsService"] = service.has_containers, news.is_service
 
         def request() -> Line:
             return {**asked, "Turn": news.turn, "InTurn": self._in_turn, **self._standing.fields()}
@@ -130,7 +130,7 @@ class Runner:
                 news.agent_takes_reports, news.agent_takes_standing = "Turn" in line, "TakesStanding" in line
                 if not news.agent_takes_reports and (others or service.addresses):
                     raise Failed("Error: --volume and --address need a node agent of 0.3.0 or later: restart it")
-                news.frozen = line.get("Frozen", {})
+                news.frozen, news.is_service = line.get("Frozen", {}), line.get("IsService", news.is_service)
                 news.is_queued, news.state = True, line.get("State", news.state)
                 news.holders_images = line.get("Images", news.holders_images)
                 if line.get("Turn", news.turn) != news.turn:

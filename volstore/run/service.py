@@ -91,6 +91,9 @@ class News:
         self.has_turn = False
         self.is_queued = False
         """Whether the servers have given this run a place in the queue."""
+        self.is_service = systemd.SOCKET_VARIABLE in os.environ
+        """Whether the run's unit has Type=notify, or the node agent has found that systemd restarts the unit. Any other
+        run is a one-off job."""
         self.state = RUNNING
         """The state that the owner has given the service. It stays as it is while nobody answers."""
         self.adopt: dict[str, str] = {}

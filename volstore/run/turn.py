@@ -406,7 +406,9 @@ class Turn:
         status = -signal.SIGKILL if command.status is None else command.status
         # Shells, Java and Docker's client answer a signal with 128 and its number. Compose takes each for SIGINT.
         has_obeyed = status in (128 + service.stop_signal, 128 + signal.SIGINT) or (service.compose and status > 0)
-        if is_stopped and (self._is_detached or not self._was_signalled or has_obeyed) and not self.was_killed:
+        # A script must learn that its job was cut short, but a service's unit must not fail at an orderly stop.
+        is_orderly = news.is_service and (has_obeyed or not self._was_signalled)
+        if is_stopped and (self._is_detached or is_orderly) and not self.was_killed:
             status = 0
         if news.is_fenced or self._taken or news.state == STOPPED:
             return End(None if news.ending is None else status, is_taken=True)

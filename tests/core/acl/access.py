@@ -147,7 +147,7 @@ from volstore.core.replicas import commands as replicas
 from volstore.core.replicas.checks import CompareCopies, ReportChecks
 from volstore.core.replicas.reports import ReportCopies, ReportPool
 from volstore.core.schedules.commands import RunSchedules, SetSchedule
-from volstore.core.standbys.commands import JoinQueue, JoinQueueWithOthers, LeaveQueue, MoveVolume
+from volstore.core.standbys.commands import JoinQueue, JoinQueueAsJob, JoinQueueWithOthers, LeaveQueue, MoveVolume
 from volstore.core.standbys.inventories import ReportInventory
 from volstore.core.standbys.owner import ForgetServiceVolume, SetServiceState
 from volstore.core.standbys.rows import Inventory, Standing
@@ -292,6 +292,7 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (ReportRefusedUses("n1", "boot", (RefusedUse("other", "v", user="container db"),)), {"n1"}),
     (ReportRefusedUses("n1", "boot", (RefusedUse("other", "v", awaits_failover=True),)), set()),
     (CreateAtFirstUse("other", "new", "n1", "fast", clone="v"), set()),
+    (JoinQueueAsJob("other", "v", "n1", "boot", "run", ("w",)), set()),
     (JoinQueueWithOthers("other", "v", "n1", "boot", "run", ("w",)), set()),
     (ReportService("default", "v", "n1", "well"), {"n1"}),
     (ReportStanding("default", "v", "n1", "run", Standing()), {"n1"}),

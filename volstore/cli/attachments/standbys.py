@@ -53,8 +53,9 @@ def show_standbys(client: SyncClient, volume: dict[str, Any]) -> None:
 @click.argument("node", metavar="NODE")
 @click.option("--copy", is_flag=True, help="Move the data of an unused local volume, through a backup.")
 @click.option("--detach", is_flag=True, help="Don't wait until the service runs on NODE, or the copy is done.")
+# The default outlasts that of --health-start-period, so that a service that never works fails the move.
 @click.option(
-    "--wait", type=Duration(), default="5m", show_default=True, metavar="DURATION", help="Stop waiting after so long."
+    "--wait", type=Duration(), default="10m", show_default=True, metavar="DURATION", help="Stop waiting after so long."
 )
 @connected
 def move(client: SyncClient, volume_id: str, node: str, copy: bool, detach: bool, wait: float) -> None:

@@ -148,7 +148,7 @@ class FullService(Service, frozen=True, kw_only=True):
     added: tuple[str, ...] = ()
     """The further volumes that only the latest run has named."""
     was_job: bool = False
-    """Whether that run's command has done its work, such as a copy between two volumes, which then don't stay tied."""
+    """Whether that run is a job, such as a copy between two volumes, which then don't stay tied."""
     images: dict[str, str] = field(default_factory=dict)
     """The IDs of the images that a holder has run last, by their names."""
     had_images: tuple[str, ...] = ()

@@ -10,12 +10,11 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 from collections.abc import AsyncGenerator, Collection
-from functools import partial
 from typing import Any
 
 import structlog
 
-from volstore.client import segment
+from volstore.client import Answer, segment
 from volstore.common.retry import Backoff, Retry
 from volstore.common.tasks import Supervisor, wait_for
 from volstore.node.frontends import run_refusals
@@ -118,6 +117,7 @@ class LocalStandbys:
         Raises RequestFailed.
         """
         key, run = (wanted.namespace, wanted.volume), run_of(self._run_id(owner), wanted, owner, asked)
+        run.is_job = not asked.get("IsService") and await run_refusals.is_job(run)
         if self._reconciler.work is None:
             yield Update("waits", "no server has answered the node agent yet")
         while self._reconciler.work is None:
@@ -288,9 +288,17 @@ class LocalStandbys:
         and RegistryUnavailable."""
         wanted, (_, *others) = run.wanted, run.paths
         body = {"Namespace": wanted.namespace, "VolumeID": wanted.volume, "BootID": self._boot_id, "RunID": run.id}
-        join = partial(
-            self._registry.done, "PUT", self._path, {**body, **({"OtherVolumeIDs": others} if others else {})}
-        )
+        named = {**body, "OtherVolumeIDs": others} if others else body
+
+        async def join() -> Answer:
+            if others and run.is_job:
+                try:
+                    return await self._registry.done("PUT", self._path, {**named, "IsJob": True})
+                except Refused as error:
+                    if error.reason != UNKNOWN_FIELD:  # Servers of 0.5.0 don't know the field.
+                        raise
+            return await self._registry.done("PUT", self._path, named)
+
         try:
             try:
                 answer = await join()

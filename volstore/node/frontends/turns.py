@@ -61,6 +61,7 @@ class Run:
     - `uses_turn` says that the run has taken its turn up. A run that is about to exit is offered a turn too.
     - `has_cgroup` says that the command runs in a cgroup, so that none of its processes can outlast the run.
     - `expects_pauses` says that the run excuses its health check during a backup's pause, which 0.3.0 doesn't.
+    - `is_job` says that the run is one-off: its unit, if it has one, has neither `Type=notify` nor a `Restart`.
     - `problem` says why the run isn't in the queue yet, and `refusal` says why it never will be.
     """
 
@@ -74,6 +75,7 @@ class Run:
     problem: str = ""
     refusal: str = ""
     expects_pauses: bool = False
+    is_job: bool = False
     standing: Standing = field(default_factory=Standing)
     standing_changed: asyncio.Event = field(default_factory=asyncio.Event)
     inventory: Inventory | None = None
@@ -199,7 +201,7 @@ class ServiceTurns:
         if service is not None:
             await self._say_blocked(run, service, why, now)
         details = {"Turn": turn, "Adopt": run.adopted, "Relief": None if service is None else service.relief}
-        details |= {"InPlace": run.in_place, "TakesStanding": True}
+        details |= {"InPlace": run.in_place, "TakesStanding": True, "IsService": not run.is_job}
         if service is not None:
             details |= {"State": service.state, "Images": service.images}
         if why == NOT_ANSWERED:
