@@ -27,4 +27,4 @@ async def test_a_restart_of_docker_counts_although_no_search_had_found_the_conta
 
     show(after, CONTAINER)
 
-    assert await own.outlast(1, are_expected=True) == goes_on
+    assert await own.outlast(1) == goes_on

@@ -1,13 +1,11 @@
 """What `volstore run` reads from Compose's command lines, labels and images. tests/hosts has the real Compose."""
 
-import json
 import shlex
 from types import SimpleNamespace
 
 import pytest
 
-from volstore.linux.engines import containers
-from volstore.linux.engines.compose import ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL, Project, keep_down
+from volstore.linux.engines.compose import ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL, Project
 from volstore.run import compose, images, plans
 
 
@@ -56,22 +54,11 @@ def test_a_standby_reports_the_version_that_its_own_file_would_start(own, ids, v
     assert images.versions(["r:5000/app:2"], own, ids)["r:5000/app:2"] == version
 
 
-@pytest.mark.parametrize(("daemon", "kept_down"), [(None, ["own"]), ((1, 1), [])])
-def test_only_the_services_records_are_changed_and_only_while_docker_is_down(tmp_path, monkeypatch, daemon, kept_down):
+def test_only_the_services_own_containers_are_members_of_its_project():
     own = {PROJECT_LABEL: "app", SERVICE_LABEL: "web", ONE_OFF_LABEL: "False"}
-    labels = {"own": own, "part": own | {SERVICE_LABEL: "db"}, "project": own | {PROJECT_LABEL: "other"}, "none": None}
+    labels = {"own": own, "part": own | {SERVICE_LABEL: "db"}, "project": own | {PROJECT_LABEL: "other"}, "none": {}}
     labels["image"] = {PROJECT_LABEL: "app", SERVICE_LABEL: "web"}
-    texts = {id: json.dumps({"Config": {"Labels": some}, "HasBeenStartedBefore": True}) for id, some in labels.items()}
-    texts["damaged"] = "{"
-    for id, text in texts.items():
-        (tmp_path / id).mkdir()
-        (tmp_path / id / "config.v2.json").write_text(text)
-    monkeypatch.setattr(containers, "docker_daemon", lambda: daemon)
-
-    keep_down(Project("app", ("web",), records=str(tmp_path)))
-
-    texts |= {id: texts[id].replace("true", "false") for id in kept_down}
-    assert {file.parent.name: file.read_text() for file in tmp_path.glob("*/*")} == texts
+    assert [name for name, some in labels.items() if Project("app", ("web",)).has(some)] == ["own"]
 
 
 @pytest.mark.parametrize(

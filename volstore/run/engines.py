@@ -1,7 +1,6 @@
 """Asks Docker, podman and Compose about the service's containers and images, as the service's user.
 
-Nothing that guards a volume depends on these answers, because an engine may be down or hang. Each question raises
-OSError then.
+An engine may be down or hang, and each question raises OSError then.
 """
 
 from __future__ import annotations
@@ -12,6 +11,7 @@ import re
 import shutil
 from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from volstore.linux.engines import containers
@@ -44,12 +44,19 @@ class Facts(NamedTuple):
     grace_seconds: float
     mounts: Sequence[Mapping[str, Any]]
     hostname_file: str
-    arguments: Sequence[str] = ()
+    arguments: Sequence[str]
 
     @property
     def is_one_off(self) -> bool:
         """Whether `docker compose run` has made the container."""
         return self.labels.get(ONE_OFF_LABEL) == "True"
+
+    def writes_path(self, paths: Mapping[str, str]) -> bool:
+        sources = [Path(mount.get("Source", "")) for mount in self.mounts if mount.get("RW")]
+        return any(source.is_relative_to(path) for source in sources for path in paths.values() if path)
+
+    def writes_name(self, volumes: Collection[str]) -> bool:
+        return any(one.get("RW") and one.get("Driver") == "volstore" and one["Name"] in volumes for one in self.mounts)
 
 
 def _facts(engine: str, shown: dict[str, Any]) -> Facts:
@@ -137,14 +144,6 @@ class Engines:
             singles = [await self.image_ids(engine, [name]) for name in names if len(names) > 1]
             return {name: id for single in singles for name, id in single.items()}
         return dict(zip(names, re.findall(r"^(?:sha256:)?([0-9a-f]{64})$", text, re.MULTILINE), strict=False))
-
-    async def default_arguments(self, engine: str, image_id: str) -> list[str]:
-        """Return the arguments that a container of an image gets if its command line has none."""
-        text = await self.ask(engine, "image", "inspect", image_id)
-        try:
-            return list((_json_in(text)[0].get("Config") or {}).get("Cmd") or ())
-        except (ValueError, LookupError, TypeError) as error:
-            raise OSError(f"the output of {engine} image inspect can't be read: {error!r}") from None
 
     async def read_project(self) -> Plan:
         """Return what the command would start. Only Compose 2 can tell."""

@@ -123,16 +123,17 @@ class News:
         self.project: Project | None = None
         self.holders_images: dict[str, str] = {}
         """The images that the last holder has used, each with its ID."""
+        self.own_images: Sequence[str] = ()
+        """The names of the images in this host's command or Compose file."""
         self.planned_mounts: dict[str, str] = {}
         """What this host's Compose file would mount. It is reported between turns, in place of `mounts`."""
-        # The next seven fields are those of the run's `Inventory` (protocol/work.py).
+        # The next six fields are those of the run's `Inventory` (protocol/work.py).
         self.mounts: dict[str, str] = {}
         self.images: dict[str, str] = {}
         self.used: dict[str, str] = {}
         self.left_behind: list[str] = []
         self.crashing = ""
         self.doubt = ""
-        self.named_volume = ""
         self.ending: signal.Signals | None = None
         """The signal that has asked the run to end. SIGTERM replaces any other signal that came before it."""
         self.standstills = Standstills(self.wake)

@@ -40,7 +40,6 @@ class Standing:
             "LeftBehind": news.left_behind,
             "Crashing": news.crashing,
             "Doubt": news.doubt,
-            "NamedVolume": news.named_volume,
             "Volumes": news.project.volumes if news.project and news.used else (),
             "State": news.state,
         }

@@ -19,7 +19,6 @@ from volstore.linux.engines import containers
 from volstore.linux.engines.compose import PROJECT_LABEL, SERVICE_LABEL, Project
 from volstore.linux.engines.containers import DOCKER, Container
 from volstore.run import compose
-from volstore.run.clients import Clients
 from volstore.run.containers import FRESH_SECONDS, ServiceContainers, ticks
 from volstore.run.engines import ASK_SECONDS, Engines, Facts
 from volstore.run.plans import mounts_of
@@ -38,7 +37,7 @@ _DIRECTORY_LABEL = "com.docker.compose.project.working_dir"
 
 class Survey:
     """Keeps the news about the containers of one turn up to date. `changed` is called when the project has changed,
-    or a client's container has been found."""
+    or `find_named` has found a container."""
 
     def __init__(
         self,
@@ -46,11 +45,11 @@ class Survey:
         news: News,
         engines: Engines,
         running: ServiceContainers,
-        clients: Clients,
+        find_named: Callable[[], Awaitable[None]],
         changed: Callable[[], Awaitable[None]],
     ) -> None:
         self._service, self._news, self._engines, self._running = service, news, engines, running
-        self._clients, self._changed = clients, changed
+        self._find_named, self._changed = find_named, changed
         self._clock = asyncio.get_running_loop().time
         self._began, self._began_at, self._first_tick = time.time(), self._clock(), ticks()
         self._lock = asyncio.Lock()
@@ -93,7 +92,7 @@ class Survey:
             await asyncio.sleep(pause)
             pause = min(pause * 1.25, LOOK_SECONDS)
             await self.look()
-            if (present := (self._news.project, len(self._running.of_clients))) != told:
+            if (present := (self._news.project, len(self._running.named))) != told:
                 told = present
                 await self._changed()
 
@@ -112,18 +111,14 @@ class Survey:
 
     async def look(self, seconds: float = ASK_SECONDS) -> None:
         """Ask the engine now. If it doesn't answer in time, its last answer stays."""
-        self._clients.search()
-        has_clients = self._clients.has_unmatched or self._running.of_clients
-        if not (has_clients or self._news.project or self._running.were_seen or self._engines.own):
-            return
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds), self._lock:
                 for _ in range(_ROUNDS):  # The question fails if a container is removed at that moment.
                     with contextlib.suppress(OSError):
-                        await self._clients.match()
-                        self._news.named_volume = self._clients.named_volume
-                        self._note(await self._find())
-                        await self._tame_policies()
+                        await self._find_named()
+                        if self._running.named or self._news.project or self._running.were_seen or self._engines.own:
+                            self._note(await self._find())
+                            await self._tame_policies()
                         return
         self._is_known = False
 
@@ -228,14 +223,11 @@ class Survey:
         is_parent = any(Path(place.directory).is_relative_to(mount["Source"]) for place in self._running.places)
         return not is_parent and os.path.isdir(mount["Source"])  # noqa: PTH112  # Path.is_dir may raise.
 
-    def _writes_to_path(self, each: Facts) -> bool:
-        return any(mount.get("RW") and self._running.is_in_path(mount.get("Source", "")) for mount in each.mounts)
-
     async def _tame_policies(self) -> None:
         """Change `restart: always` to `unless-stopped`. The only difference is that Docker, when it starts, brings back
         a container of the first kind even if it was stopped, and by then this host may be a standby, or run a later
         container of the service."""
-        known = [each for each in self._known.values() if self._news.project or self._writes_to_path(each)]
+        known = [each for each in self._known.values() if self._news.project or each.writes_path(self._service.paths)]
         if ids := [each.container.id for each in known if each.policy == "always" and each.container.engine == DOCKER]:
             with contextlib.suppress(OSError):  # A container that is just restarting gets it at the next look.
                 await self._engines.ask(DOCKER, "update", "--restart=unless-stopped", *ids)

@@ -58,7 +58,7 @@ MOUNTED_BY_NAME = declare(
     "mounted-by-name",
     NOTICE,
     "A service's container could outlive the service.",
-    "In the service's command on each host, bind the service's path instead, as in `-v PATH:/data`.",
+    "Upgrade the service's hosts, and restart its `volstore run` on each. Only version 0.5.0 has this risk.",
 )
 LONG_MAINTENANCE_HOURS = 4
 _END_MAINTENANCE = "When the work is done, run `volstore service start {volume}`."

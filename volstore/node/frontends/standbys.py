@@ -118,6 +118,7 @@ class LocalStandbys:
         """
         key, run = (wanted.namespace, wanted.volume), run_of(self._run_id(owner), wanted, owner, asked)
         run.is_job = not asked.get("IsService") and await run_refusals.is_job(run)
+        run.has_barrier = bool(asked.get("NamesEngine")) and not run.is_job
         if self._reconciler.work is None:
             yield Update("waits", "no server has answered the node agent yet")
         while self._reconciler.work is None:
