@@ -393,13 +393,16 @@ def test_a_container_that_docker_starts_late_does_not_run_beside_that_of_the_nex
     until(lambda: len(host.sh(f"docker ps -aqf label=of={service.name}").split()) == 1, "one container is left")
 
 
-def test_companions_keep_their_policy_and_do_not_keep_a_service_down(host, service):
-    service.start(service.container("docker", "--rm"))
+def test_companions_keep_their_policy_and_neither_keep_a_service_down_nor_a_dead_one_running(host, service):
+    service.start(service.container("docker", "--rm --health-cmd 'test ! -e /sick' --health-interval 1s"))
+    host.sh(f"docker exec {service.name} touch /sick")
     idle = f"docker run -d --network none --stop-timeout 0 -l of={service.name}"
     host.sh(f"{idle} --volume-driver volstore -v {service.name}:/data browser sleep 600")
     host.sh(f"{idle} --name reader --restart always -v {service.path}:/data:ro bb sleep 600")
-    time.sleep(LOOK_SECONDS)
-    host.sh(f"docker stop reader; docker stop {service.name}")
+    host.sh(f"{idle} -v {service.path}:/data bb sleep 600")
+    route = f"/v1/volume/csi/{service.name}/problems"
+    until(lambda: f"{service.name} is unhealthy" in str(host.lab.api("GET", route)), "health names the container")
+    host.sh(f"docker stop {service.name}")
     until(lambda: host.run(f"systemctl is-active {service.name}").returncode, "the run has ended")
     assert host.sh("docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' reader") == "always\n"
     service.start(service.container("docker", "--rm"))

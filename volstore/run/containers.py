@@ -1,8 +1,8 @@
 """The containers that an engine runs for a service: those of its Compose project, and those that use its paths.
 
 They belong to the service although they aren't in its cgroup, so the turn stops, kills and freezes them together with
-the command. They may also outlast the command, as with `docker compose up -d`. The service then runs until they have
-ended.
+the command. They may also outlast the command, as with `docker compose up -d`. The service then runs until its own
+containers have ended: those of its project, or else those that came with the command. A helper keeps nothing alive.
 """
 
 from __future__ import annotations
@@ -98,6 +98,12 @@ class ServiceContainers:
         self.were_seen = False
         self.labelled: set[Container] = set()
         """The containers that the engine has named as the project's. Only for root and Docker is that not needed."""
+        self.labelled_at = 0
+        """The tick at which the engine was asked for those."""
+        self._began = self._first_seen = ticks()
+        self._first: Running | None = None
+        """The command's first container that writes, which was last seen to run at the tick `_first_seen`."""
+        self._own: set[Container] = set()
         self.named: set[Container] = set()
         """The service's containers that don't use its path, as barrier.py has found them."""
 
@@ -140,6 +146,38 @@ class ServiceContainers:
             pause = min(pause * 1.25, _LONGEST_PAUSE)
         await found()
 
+    def note_start(self) -> None:
+        self._first, self._first_seen = None, ticks()
+
+    async def follow_first(self) -> None:
+        """Follow the command's first container until the task is cancelled. A script may start another once that has
+        ended, as after a migration. A container that starts beside it is taken for a helper."""
+        pause = _LOOK_SECONDS
+        while True:
+            await asyncio.sleep(pause)
+            if self._first is None or not self._first.lives:
+                new = [each for each in self.all() if each.began >= self._first_seen and not self.only_reads(each)]
+                self._first = min(new, key=lambda each: each.began, default=self._first)
+            if self._first is not None and self._first.lives:
+                self._first_seen, pause = ticks(), _LOOK_SECONDS
+            else:
+                pause = min(pause * 1.1, _LONGEST_PAUSE)
+
+    def note_end(self, status: int) -> None:
+        """Decide by which containers the service lives, now that its command has ended with this status."""
+        first = self._first
+        since = self._began if first is None or (status == 0 and first.lives) else self._first_seen
+        new = [each for each in self.find() if each.began >= since]
+        writers = [each for each in new if not self.only_reads(each)]
+        self._own = {each.container for each in ([first, *writers] if first else writers or new)}
+
+    def alive(self) -> list[Running]:
+        """Return the service's own running containers. One that the engine hasn't been asked about may be a member of
+        the project."""
+        if self._project() is None:
+            return [each for each in self.find() if each.container in self._own]
+        return [each for each in self.find() if each.container in self.labelled or each.began >= self.labelled_at]
+
     async def outlast(self, status: int) -> bool:
         """Return whether the service goes on in its containers, although its command has ended with this status.
 
@@ -147,7 +185,7 @@ class ServiceContainers:
         live-restore. Unless containers are expected of the command, an old container proves nothing: it may be a mere
         companion, such as a backup's, of a program that has just ended.
         """
-        if status < 0 or not (found := self.find()):
+        if status < 0 or not (found := self.alive()):
             return False
         if status == 0 and (self._are_expected or any(each.began >= ticks(FRESH_SECONDS) for each in found)):
             return True
@@ -159,11 +197,11 @@ class ServiceContainers:
         return True
 
     async def until_ended(self, is_being_changed: Callable[[], bool]) -> None:
-        """Wait until no container runs, and the owner isn't about to bring any back."""
+        """Wait until none of the service's own containers runs, and the owner isn't about to bring any back."""
         found: list[Running] = []
         seen_at = self._clock()
         while self._clock() - seen_at < RESTART_SECONDS:
-            if any(each.lives for each in found) or (found := self.find()) or is_being_changed():
+            if any(each.lives for each in found) or (found := self.alive()) or is_being_changed():
                 seen_at = self._clock()
             await asyncio.sleep(_LOOK_SECONDS)
 

@@ -37,6 +37,7 @@ class Facts(NamedTuple):
     image_id: str
     status: str
     exit_code: int
+    is_unhealthy: bool
     created: float
     started: float
     restarts: int
@@ -69,6 +70,7 @@ def _facts(engine: str, shown: dict[str, Any]) -> Facts:
         image_id=shown["Image"].removeprefix("sha256:"),
         status=state["Status"],
         exit_code=state["ExitCode"],
+        is_unhealthy=(state.get("Health") or state.get("Healthcheck") or {}).get("Status") == "unhealthy",
         created=datetime.fromisoformat(shown["Created"]).timestamp(),
         started=datetime.fromisoformat(state["StartedAt"]).timestamp(),
         restarts=shown.get("RestartCount", 0),

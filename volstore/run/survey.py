@@ -18,7 +18,7 @@ from typing import Any
 from volstore.linux.engines import containers
 from volstore.linux.engines.compose import PROJECT_LABEL, SERVICE_LABEL, Project
 from volstore.linux.engines.containers import DOCKER, Container
-from volstore.run import compose
+from volstore.run import compose, images
 from volstore.run.containers import FRESH_SECONDS, ServiceContainers, ticks
 from volstore.run.engines import ASK_SECONDS, Engines, Facts
 from volstore.run.plans import mounts_of
@@ -117,7 +117,9 @@ class Survey:
                     with contextlib.suppress(OSError):
                         await self._find_named()
                         if self._running.named or self._news.project or self._running.were_seen or self._engines.own:
+                            asked_at = ticks()
                             self._note(await self._find())
+                            self._running.labelled_at = asked_at
                             await self._tame_policies()
                         return
         self._is_known = False
@@ -126,13 +128,18 @@ class Survey:
         """Return the service's containers. Those of a project may have been stopped before this turn."""
         if self._news.project is None:
             found = await self._engines.inspect([each.container for each in self._running.all()])
-            if found and self._clock() < self._first_until:
+            new = list(filter(self._may_be_first, found))
+            if new and self._clock() < self._first_until:
                 self._first_until = min(self._first_until, self._clock() + FRESH_SECONDS)
-                self._first |= {each.name for each in found}
-                await self._adopt_project(found)
+                self._first |= {each.name for each in new}
+                await self._adopt_project(new)
             if self._news.project is None:
                 return [each for each in found if each.name in self._first]
         return await self._engines.members(self._news.project, "--all")
+
+    def _may_be_first(self, each: Facts) -> bool:
+        """A `docker run` starts only one container, so any further container is a guest."""
+        return each.started >= self._began and not (self._first and images.named_in(self._service.command))
 
     def _is_of_turn(self, each: Facts) -> bool:
         is_alive = each.status in ("running", "paused", "restarting")
@@ -188,10 +195,12 @@ class Survey:
     def _trouble_of(self, each: Facts) -> str:
         crashes = self._crashes[each.container]
         if each.status in ("exited", "dead"):
+            if not each.exit_code and each.policy in ("always", "unless-stopped") and self._data_of(each):
+                return f"its container {each.name} was stopped"
             return f"its container {each.name} has exited with {each.exit_code}" if each.exit_code else ""
         if len(crashes) >= CRASHES and (each.status == "restarting" or self._clock() - crashes[-1] < STEADY_SECONDS):
             return f"its container {each.name} keeps crashing"
-        return ""
+        return f"its container {each.name} is unhealthy" if each.is_unhealthy and each.status == "running" else ""
 
     def _note_mounts(self, found: list[Facts]) -> None:
         news = self._news

@@ -50,8 +50,9 @@ from volstore.run.survey import Survey
 
 T = TypeVar("T")
 CAN_NOT_RUN, NOT_FOUND = 126, 127
-WELL_SECONDS = 60.0
-"""Once the service has worked for so many seconds, the registry is told to forget its earlier failures."""
+WELL_SECONDS = 600.0
+"""Once the service has worked for so many seconds, the registry is told to forget its earlier failures. With a shorter
+time, a service that crashes every few minutes would never count as failing."""
 STARTED_SECONDS = 0.5
 """A service without a health check counts as started once its command has lived for so many seconds."""
 SICK_STOP_SECONDS = 2.0
@@ -314,6 +315,7 @@ class Turn:
             complain("Warning: the container's --restart is ignored, because it could start a second writer")
         try:
             while outcome is _Outcome.MUST_START and await self._may_run():
+                self._containers.note_start()
                 try:
                     self.command = command = self._children.start(
                         words, self._variables, cgroup=self._leaf("command"), user=service.user
@@ -381,7 +383,7 @@ class Turn:
                     news.wake()
                     await news.until(lambda: is_over() or not news.in_maintenance)
                     # Compose leaves the containers that run alone, and starts those that the owner has left stopped.
-                    has_ended = running.done() or self._service.compose or not self._containers.find()
+                    has_ended = running.done() or self._service.compose or not self._containers.alive()
                     if command.status is not None and has_ended:
                         return _Outcome.MUST_START
             if running.done():
@@ -424,11 +426,12 @@ class Turn:
     async def _until_ended(self, command: Child) -> None:
         """Wait until the service has ended by itself. An attached `docker compose up` also ends when the owner restarts
         or replaces the containers, and the service then goes on without it."""
-        await command.ended.wait()
+        async with self._news.beside(self._containers.follow_first()):
+            await command.ended.wait()
         await self._find_last_named(has_succeeded=command.status == 0)
+        self._containers.note_end(status := command.status or 0)
         if self._containers.named and self._news.project is None and "--rm" not in self._service.command:
-            await self._news.until(self._containers.find, RESTART_SECONDS)  # `docker restart` ends the client too.
-        status = command.status or 0
+            await self._news.until(self._containers.alive, RESTART_SECONDS)  # `docker restart` ends the client too.
         if self._news.ending is None and (
             self._survey.is_being_changed()
             or (status == 0 and self._service.compose is not None and self._containers.were_seen)
