@@ -14,8 +14,8 @@ from volstore.core.nodes.rows import Drain
 from volstore.core.safety import why_no_failover
 from volstore.core.standbys import automatic
 from volstore.core.standbys.commands import LeaveQueue, MoveVolume
-from volstore.core.standbys.inventories import ReportInventory
-from volstore.core.standbys.rows import Inventory, Standing
+from volstore.core.standbys.inventories import ReportFindings, ReportInventory
+from volstore.core.standbys.rows import Findings, Inventory, Standing
 from volstore.core.standbys.standing import ReportStanding
 from volstore.core.volumes.rows import Topology
 from volstore.protocol import service_events as events
@@ -230,3 +230,22 @@ def test_only_the_holders_running_containers_say_which_volumes_a_standby_must_mo
     finds(machine, node, used=used)
     finds(machine, "b", mounts={"db": ""})
     assert "wouldn't mount volume v" in machine.state.standbys.get(*KEY, "b").obstacle
+
+
+def checks(machine, node, inventory=None, **findings):
+    machine.done(ReportFindings(*KEY, node, "run", inventory or Inventory(), Findings(**findings)))
+
+
+@pytest.mark.parametrize("would_delete", [True, False])
+@pytest.mark.parametrize("command", [MoveVolume(*KEY, "b"), UpdateDrain("a", Drain())])
+def test_data_beside_the_volume_is_a_problem_and_no_planned_move_deletes_it(command, would_delete):
+    machine = with_inventories("ab")
+    checks(machine, "a", misplaced="a local volume hides /data", would_delete=would_delete)
+    machine = machine.restored()
+    assert "hides /data" in health(machine)["data-misplaced"]
+    assert why_no_failover(machine.state, KEY) == "its data isn't on its volume"
+    if would_delete:
+        assert "would delete data: a local volume hides /data" in machine.do(command).text
+        checks(machine, "a")
+        assert health(machine) == {}
+    machine.done(command)

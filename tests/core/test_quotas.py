@@ -47,6 +47,7 @@ STORE_TEXT = {
     "ReportPool": "It replaces two numbers for a plugin that the node has registered.",
     "ReportRefusedUses": "It replaces the node's last report, with at most MOST_USES uses.",
     "ReportService": "A service has one text of each kind, cut to LONGEST_TEXT.",
+    "ReportFindings": "It replaces the inventory of one standby, whose texts and lists are limited.",
     "ReportInventory": "It replaces the inventory of one standby, whose texts and lists are limited.",
     "SetServiceState": "It changes the one row of a volume's service.",
     "ForgetServiceVolume": "A service remembers a limited number of its former volumes.",

@@ -21,12 +21,14 @@ from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.other_disks import telling_of_binned_volumes
 from volstore.core.acl.callers import Rights, may_mount
 from volstore.core.standbys.commands import JoinQueue, JoinQueueAsJob, JoinQueueWithOthers, LeaveQueue, MoveVolume
-from volstore.core.standbys.inventories import ReportInventory, difference
+from volstore.core.standbys.inventories import ReportFindings, ReportInventory, difference
 from volstore.core.standbys.queue import volumes_of
 from volstore.core.standbys.rows import (
     CALLED,
     HOLDING,
     STANDBY,
+    CheckedStandby,
+    Findings,
     Inventory,
     Service,
     Standby,
@@ -173,10 +175,11 @@ def service_work(state: State, row: Standby) -> work.Service | None:
             ways=list(sickness.ways),
         )
     other, inventory = relief(state, service, but=row.node_id), inventory_of(row)
+    findings = work.Findings(**asdict(row.findings)) if isinstance(row, CheckedStandby) else None
     return work.Service(
         failures=recent_failures(state, service, now),
         images=service.images,
-        inventory=None if inventory is None else work.Inventory(**asdict(inventory)),
+        inventory=None if inventory is None else work.Inventory(**asdict(inventory), findings=findings),
         is_blocked=service.blocked_on == row.node_id,
         is_sick=sickness is not None and shown is None,
         pause_ns=pause_left(state, service, now),
@@ -184,6 +187,7 @@ def service_work(state: State, row: Standby) -> work.Service | None:
         sickness=shown,
         standing=work.Standing(**asdict(standing_of(row))) if state.has(levels.STANDINGS) else None,
         state=service.desired,
+        takes_findings=state.has(levels.FINDINGS),
         takes_inventory=state.has(levels.INVENTORIES),
         was_here=service.last_holder == row.node_id,
     )
@@ -221,6 +225,7 @@ class _Inventory(Inventory, frozen=True, kw_only=True):
     namespace: str = "default"
     volume_id: str = ""
     run_id: str = ""
+    findings: Findings | None = None
 
 
 class _Move(Struct, frozen=True):
@@ -261,6 +266,14 @@ _STANDING = http.Object(
         "IsFailing": ("is_failing", http.Boolean()),
     },
 )
+_FINDINGS = http.Object(
+    Findings,
+    {
+        "IsChecked": ("is_checked", http.Boolean()),
+        "Misplaced": ("misplaced", NAME),
+        "WouldDelete": ("would_delete", http.Boolean()),
+    },
+)
 _INVENTORY = http.Object(
     _Inventory,
     {
@@ -276,6 +289,7 @@ _INVENTORY = http.Object(
         "Doubt": ("doubt", IDENTIFIER),
         "NamedVolume": ("named_volume", IDENTIFIER),
         "State": ("state", IDENTIFIER),
+        "Findings": ("findings", _FINDINGS),
     },
 )
 _MOVE = http.Object(_Move, {"NodeID": ("node_id", IDENTIFIER)})
@@ -309,7 +323,8 @@ async def _report_standing(call: http.Call) -> http.Reply:
 async def _report_inventory(call: http.Call) -> http.Reply:
     body, node_id = http.read_json(call.body, _INVENTORY), call.path_id(_MISSING_NODE)
     inventory = Inventory(**{name: getattr(body, name) for name in Inventory.__struct_fields__})
-    command = ReportInventory(body.namespace, body.volume_id, node_id, body.run_id, inventory)
+    report = body.namespace, body.volume_id, node_id, body.run_id, inventory
+    command = ReportInventory(*report) if body.findings is None else ReportFindings(*report, body.findings)
     return (await http.commit(call, command)).reply()
 
 

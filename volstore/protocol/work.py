@@ -167,6 +167,20 @@ class Standing(Message, frozen=True, kw_only=True):
 
 MOST_IMAGES, MOST_LEFT_BEHIND, LONGEST_ITEM = 64, 16, 250
 """The limits of an `Inventory`. Each of its texts is printable, and has at most LONGEST_ITEM bytes."""
+LONGEST_FINDING = 600
+
+
+class Findings(Message, frozen=True, kw_only=True):
+    """The part of an inventory that needs feature level 13.
+
+    - `is_checked` says that the run has looked at the mounts of this turn's containers.
+    - `misplaced` says which data of those containers isn't on the volumes and how to save it, or is empty.
+      `would_delete` says that the engine deletes that data when the container stops.
+    """
+
+    is_checked: bool = False
+    misplaced: str = ""
+    would_delete: bool = False
 
 
 class Inventory(Message, frozen=True, kw_only=True):
@@ -191,6 +205,7 @@ class Inventory(Message, frozen=True, kw_only=True):
 
     crashing: str = ""
     doubt: str = ""
+    findings: Findings | None = None
     images: dict[str, str] = {}
     left_behind: tuple[str, ...] = ()
     mounts: dict[str, str] = {}
@@ -207,7 +222,8 @@ class Service(Message, frozen=True, kw_only=True):
     - `pause_ns` is how long the service must still wait after its `failures`.
     - `was_here` says that this node was the last holder.
     - `is_sick`, `is_blocked` and `standing` say what this node has reported. Older servers take no `standing`.
-    - `inventory` is what this node's run has reported, or None. Older servers don't set `takes_inventory`.
+    - `inventory` is what this node's run has reported, or None. Older servers don't set `takes_inventory`, or
+      not `takes_findings`.
     - `state` is what the owner has set (service_states.py).
     - `images` is the last `Inventory.used` of a holder.
     """
@@ -222,6 +238,7 @@ class Service(Message, frozen=True, kw_only=True):
     sickness: Sickness | None = None
     standing: Standing | None = None
     state: str = RUNNING
+    takes_findings: bool = False
     takes_inventory: bool = False
     was_here: bool = False
 

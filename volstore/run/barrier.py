@@ -15,6 +15,7 @@ import contextlib
 import os
 import re
 import time
+import uuid
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -43,11 +44,21 @@ class Barrier:
         self._clients: dict[tuple[str, ...], Container | None] = {}
         """The command lines of the engines' clients in this turn, each with the container that it has started."""
         self._writers: dict[Container, Facts] = {}
+        self._label = ""
+        """The label of the container that the service's own `docker run` is about to start, until that is found."""
 
     @property
     def engines_named(self) -> set[str]:
         """The engines with which the command or its scripts start containers."""
         return clients.engines_in(self._text)
+
+    def labelled(self, command: Sequence[str]) -> Sequence[str]:
+        """Return the command. A service's `docker run` gets a label, because a slip may leave it without a volume."""
+        if self._news.is_service and images.named_in(command):
+            self._label = f"volstore.start={uuid.uuid4()}"
+            command = clients.with_option(command, f"--label={self._label}")
+        self._clients[tuple(command)] = None
+        return command
 
     def _belongs(self, each: Facts, *, is_suspect: bool = False) -> bool:
         """Return whether a container that writes a volume, but not through the service's path, is the service's."""
@@ -73,6 +84,9 @@ class Barrier:
         for words in clients.running_in(cgroup) - self._clients.keys():
             self._clients[words] = None
             self._text += "\n" + " ".join(words)
+        if self._label and self._engines.is_there(engine := self._engines.own):
+            own.named.update(started := await self._engines.listed(engine, f"--filter=label={self._label}"))
+            self._label = "" if started else self._label
         is_asked_for = any(clients.volume_named_in(words, self._service.paths) for words in self._clients)
         if not (is_asked_for or (self._news.is_service and (self.engines_named or self._news.holders_images))):
             return
@@ -136,6 +150,7 @@ class Barrier:
         """
         service, news, loop = self._service, self._news, asyncio.get_running_loop()
         self._text, self._clients = clients.text_of(service), {}
+        self._label = ""
         deadline, why = loop.time() + PATIENT_SECONDS, ""
         if DOCKER in self.engines_named and containers.docker_daemon() is None and os.access(_SOCKET, os.W_OK):
             with contextlib.suppress(OSError):  # The command would wake Docker, which then applies restart policies.
@@ -154,7 +169,7 @@ class Barrier:
                 telling.cancel()
             staying = {*(spared or ()), *(each.container for each in members)}
             if not (found := [each for each in own.in_the_way() if each.container not in staying]):
-                self._began, self._clients = time.time(), {tuple(service.command): None}
+                self._began = time.time()
                 return ""
             for each in found:
                 why = f"the container {names.get(each.container, each)} is in the way"

@@ -39,12 +39,16 @@ def without_unsafe_policy(command: Sequence[str], volumes: Collection[str]) -> S
     Without --name, each turn makes a further container, and the engine would bring the earlier ones back beside it.
     A container that names its volume would come back even on a standby, where the service's path is blocked.
     """
-    before = _before_image(command)
-    options = " ".join(before)
+    options = " ".join(_before_image(command))
     if not _POLICY.search(options) or (_NAME.search(options) and not volume_named_in(command, volumes)):
         return command
-    end = len(before) - (before[-1] == "--")
-    return [*command[:end], "--restart=no", *command[end:]]
+    return with_option(command, "--restart=no")
+
+
+def with_option(command: Sequence[str], option: str) -> Sequence[str]:
+    """Return a `docker run` or `podman run` with a further option, which overrides the earlier ones."""
+    end = len(before := _before_image(command)) - (before[-1] == "--")
+    return [*command[:end], option, *command[end:]]
 
 
 def text_of(service: Service) -> str:

@@ -114,6 +114,12 @@ class ServiceContainers:
     def writable_points(self, each: Running) -> set[str]:
         return {mount.point for mount in containers.mounts_of(each, self._every_place) if not mount.read_only}
 
+    def directories_in(self, each: Running) -> dict[str, str]:
+        """Return for each of a container's mounts of a volume the directory at which the host has that volume."""
+        return {
+            one.point: place.directory for place in self._every_place for one in containers.mounts_of(each, [place])
+        }
+
     def other_writers(self) -> list[Running]:
         """Return the containers that can write a volume, and aren't known to be the service's."""
         found = [each for each in containers.every() if self.writable_points(each)]

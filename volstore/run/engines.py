@@ -28,7 +28,8 @@ GRACE_SECONDS = 10.0
 
 class Facts(NamedTuple):
     """What an engine says about a container. `image` is the name by which the container asked for the image `image_id`.
-    `created` and `started` are dates. `restarts` counts what its restart policy has done since somebody started it."""
+    `created` and `started` are dates. `restarts` counts what its restart policy has done since somebody started it.
+    `is_removed` says that the engine removes the container when it stops."""
 
     container: Container
     name: str
@@ -42,6 +43,7 @@ class Facts(NamedTuple):
     started: float
     restarts: int
     policy: str
+    is_removed: bool
     grace_seconds: float
     mounts: Sequence[Mapping[str, Any]]
     hostname_file: str
@@ -75,6 +77,7 @@ def _facts(engine: str, shown: dict[str, Any]) -> Facts:
         started=datetime.fromisoformat(state["StartedAt"]).timestamp(),
         restarts=shown.get("RestartCount", 0),
         policy=(shown["HostConfig"].get("RestartPolicy") or {}).get("Name", ""),
+        is_removed=bool(shown["HostConfig"].get("AutoRemove")),
         grace_seconds=max(0, config.get("StopTimeout") or GRACE_SECONDS),
         mounts=shown.get("Mounts") or (),
         hostname_file=shown.get("HostnamePath", ""),

@@ -235,7 +235,7 @@ class Runner:
         news, turn = self._news, self._turn
         self._in_turn, news.unready = False, NOT_STARTED
         inventory = self._standing.inventory()
-        news.used, news.left_behind, news.crashing = {}, [], ""
+        news.used, news.left_behind, news.crashing, news.verdict = {}, [], "", None
         news.wake()
 
         def is_sick() -> bool:

@@ -13,7 +13,7 @@ import re
 import signal
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from volstore.cli_common.output import complain
 from volstore.linux import systemd
@@ -25,6 +25,9 @@ from volstore.protocol.service_states import MAINTENANCE, RUNNING
 from volstore.run.checks import Health
 from volstore.run.compose import ComposeCommand, parse
 from volstore.run.standstills import Standstills
+
+if TYPE_CHECKING:
+    from volstore.run.placement import Verdict
 
 T = TypeVar("T")
 _STARTS_CONTAINERS = re.compile(r"(?:^|[;&|(\n])\s*(?:exec\s+)?(?:\S*/)?(?:docker|(?:docker|podman)[-\s]compose)\s")
@@ -134,6 +137,8 @@ class News:
         self.left_behind: list[str] = []
         self.crashing = ""
         self.doubt = ""
+        self.verdict: Verdict | None = None
+        """Where this turn's containers have their data, once that is known."""
         self.ending: signal.Signals | None = None
         """The signal that has asked the run to end. SIGTERM replaces any other signal that came before it."""
         self.standstills = Standstills(self.wake)

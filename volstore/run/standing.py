@@ -9,6 +9,7 @@ from __future__ import annotations
 from volstore.protocol.control_socket import Line
 from volstore.run.agent import Agent
 from volstore.run.checks import NOT_PASSED
+from volstore.run.placement import Verdict
 from volstore.run.service import NOT_STARTED, News, Service
 
 
@@ -32,8 +33,13 @@ class Standing:
 
     def inventory(self) -> Line:
         """Return what this run has found of its service on this host (protocol/work.py)."""
-        news = self._news
+        news, verdict = self._news, self._news.verdict or Verdict()
         return {
+            "Findings": {
+                "IsChecked": news.verdict is not None,
+                "Misplaced": verdict.misplaced,
+                "WouldDelete": verdict.would_delete,
+            },
             "Used": news.used,
             "Images": news.images,
             "Mounts": news.mounts if news.used else {} if news.has_turn else news.planned_mounts,

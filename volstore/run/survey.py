@@ -18,7 +18,7 @@ from typing import Any
 from volstore.linux.engines import containers
 from volstore.linux.engines.compose import PROJECT_LABEL, SERVICE_LABEL, Project
 from volstore.linux.engines.containers import DOCKER, Container
-from volstore.run import compose, images
+from volstore.run import compose, images, placement
 from volstore.run.containers import FRESH_SECONDS, ServiceContainers, ticks
 from volstore.run.engines import ASK_SECONDS, Engines, Facts
 from volstore.run.plans import mounts_of
@@ -45,6 +45,7 @@ class Survey:
         news: News,
         engines: Engines,
         running: ServiceContainers,
+        directories: Mapping[str, str],
         find_named: Callable[[], Awaitable[None]],
         changed: Callable[[], Awaitable[None]],
     ) -> None:
@@ -63,6 +64,8 @@ class Survey:
         """The containers whose images are reported, by name. One that Compose is just replacing stays among them."""
         self._crashes: dict[Container, list[float]] = {}
         self._left_behind: dict[Container, list[str]] = {}
+        self._volumes = {directory: volume for volume, directory in directories.items()}
+        self._points: dict[Container, dict[str, str]] = {}
         self._directory = ""
         self.renewed_at = -math.inf
         """When somebody last replaced or restarted a container. What a restart policy does doesn't count."""
@@ -175,6 +178,8 @@ class Survey:
             news.mounts = {at: what for each in self._using.values() for at, what in self._data_of(each).items()}
         news.crashing = "" if is_changing else next(filter(None, map(self._trouble_of, found)), "")
         self._note_mounts(found)
+        if not is_changing:
+            self._judge(every)
         self._running.labelled = set(self._known) if news.project else set()
         news.wake()
 
@@ -207,6 +212,8 @@ class Survey:
         new = {each.container for each in found if each.status == "running"} - self._left_behind.keys()
         for running in containers.every() if new else ():
             if running.container in new:
+                shown = self._running.directories_in(running)
+                self._points[running.container] = {at: self._volumes[place] for at, place in shown.items()}
                 points = containers.points_on_host(running, self._running.places)
                 mounts = self._known[running.container].mounts
                 self._left_behind[running.container] = [
@@ -223,6 +230,15 @@ class Survey:
             news.project = news.project._replace(volumes=tuple(sorted(volumes)))
             if found[0].container.engine == DOCKER and (file := Path(found[0].hostname_file)).match("containers/*/*"):
                 news.project = news.project._replace(records=str(file.parents[1]))
+
+    def _judge(self, found: list[Facts]) -> None:
+        """A script may use a volume itself, and so may a hook or Compose, so no container needs to mount that."""
+        service = self._service
+        others = " ".join([service.on_start, service.on_stop, *(service.compose.prefix if service.compose else ())])
+        is_plain = (service.compose or images.named_in(service.command)) and "VOLSTORE_PATH" not in others
+        paths = {id: path for id, path in service.paths.items() if is_plain and not (path and path in others)}
+        self._points = {id: shown for id, shown in self._points.items() if id in self._known or not found}
+        self._news.verdict = placement.judge(paths, found, self._points) or self._news.verdict
 
     def _stays(self, mount: Mapping[str, Any]) -> bool:
         """Return whether a mount from this host's disks is for data. A single file is a setting or a socket, and a

@@ -113,7 +113,9 @@ class Turn:
         self._containers = ServiceContainers(
             places, cgroup, children.output_of, lambda: news.project, are_expected=service.has_containers
         )
-        self._survey = Survey(service, news, engines, self._containers, self._find_named, self.tell_of_containers)
+        self._survey = Survey(
+            service, news, engines, self._containers, directories, self._find_named, self.tell_of_containers
+        )
         self._clock = asyncio.get_running_loop().time
         self._variables = service.variables(directories)
         self._storage = [
@@ -318,7 +320,7 @@ class Turn:
                 self._containers.note_start()
                 try:
                     self.command = command = self._children.start(
-                        words, self._variables, cgroup=self._leaf("command"), user=service.user
+                        self._barrier.labelled(words), self._variables, cgroup=self._leaf("command"), user=service.user
                     )
                 except OSError as error:
                     complain(f"Error: {service.command[0]} can't be run: {error.strerror}")
@@ -430,7 +432,12 @@ class Turn:
             await command.ended.wait()
         await self._find_last_named(has_succeeded=command.status == 0)
         self._containers.note_end(status := command.status or 0)
-        if self._containers.named and self._news.project is None and "--rm" not in self._service.command:
+        if (
+            self._containers.named
+            and status >= 0
+            and self._news.project is None
+            and "--rm" not in self._service.command
+        ):
             await self._news.until(self._containers.alive, RESTART_SECONDS)  # `docker restart` ends the client too.
         if self._news.ending is None and (
             self._survey.is_being_changed()

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 _TYPED = f"{__name__}.typed"
 _PATH_OF_UNITS = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-_QUEUE_SECONDS = 30.0
+_QUEUE_SECONDS, _VERDICT_SECONDS = 30.0, 60.0
 
 
 class _KeepsArguments(SingleDash):
@@ -51,10 +51,10 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
     """Write and start the systemd unit volstore-run-VOLUME, which runs `volstore run` with these arguments. Type the
     same command on each host that shall be able to run the service.
 
-    COMMAND runs in the present directory, but without the variables of your shell. Repeat this command to update the
-    unit. A service that runs on this host isn't restarted, because a restart would move it.
+    COMMAND runs in the present directory, with PWD and HOME but no other variables of your shell. Repeat this
+    command to update the unit. A service that runs on this host isn't restarted, because a restart would move it.
     """
-    from volstore.run.images import pull_missing
+    from volstore.run.images import named_in, pull_missing
     from volstore.setup.services import program_for_units
 
     with _unit_of(given["namespace"], given["volume"]) as unit:
@@ -74,6 +74,8 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
             )
         if why := pull_missing(service):
             complain(f"Warning: this host may lack images of the service, because {why}")
+        if service.compose and unit.lacks_variables():
+            complain("Warning: this unit still gets neither PWD nor HOME. For those, uninstall the service first")
         unit.enable(text)
         status = None
         if unit.runs(command, directory):
@@ -89,6 +91,8 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
                 raise unit.failure()
         echo(f"{unit.name}: {status}")
         echo(f"Its log: {unit.log}")
+        if (service.compose or named_in(service.command)) and not status.startswith(("standby", "maintenance")):
+            _tell_verdict(socket_path, service)
 
 
 @click.command(cls=SingleDash, examples=["volstore service uninstall db1"])
@@ -139,6 +143,26 @@ def _runs_here(socket_path: Path, service: Service) -> bool:
         if (claim["Namespace"], claim["Volume"]) == (service.namespace, service.volume)
         for hold in claim.get("Holds", ())
     )
+
+
+def _tell_verdict(socket_path: Path, service: Service) -> None:
+    """Wait until the run has looked at its containers' mounts, and say whether their data is on the volumes."""
+    asked = {"Do": "findings", "Volume": service.volume, "Namespace": service.namespace}
+    end, why = time.monotonic() + _VERDICT_SECONDS, "none of them has been seen running"
+    found = None
+    try:
+        while time.monotonic() < end and _runs_here(socket_path, service):
+            if (found := answer(socket_path, asked)) is None or found["IsChecked"]:
+                break
+            time.sleep(0.3)
+    except Failed as error:  # A node agent of 0.5.0 doesn't know the request.
+        why = error.message.removeprefix("Error: ")
+    if not (found and found["IsChecked"]):
+        complain(f"Warning: the mounts of the service's containers aren't checked yet, as {why}; see volstore status")
+    elif found["Misplaced"]:
+        complain(f"Warning: the service's data isn't on its volume: {found['Misplaced']}")
+    else:
+        echo("Its containers mount its volumes")
 
 
 def _warn_of_former_command(service: Service) -> None:

@@ -269,6 +269,8 @@ def move(state: State, command: MoveVolume) -> Refusal | None:
         )
     if target.state == HOLDING:
         return None
+    if refusal := queue.loss_refusal(state, key):
+        return refusal
     if why := queue.obstacle(state, target):
         if desired_state(state, key) != RUNNING:
             why += f"; first run {service_command('start', key)}"

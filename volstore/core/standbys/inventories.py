@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from msgspec.structs import asdict, replace
+import dataclasses
+
+from msgspec.structs import asdict, astuple, replace
 
 from volstore.core.acl.callers import is_node_of_all
-from volstore.core.commands import Command, Declaration, in_namespace
+from volstore.core.commands import DECLARATIONS, Command, Declaration, in_namespace
 from volstore.core.history.changes import REQUEST
 from volstore.core.quota import LEAST_REWRITTEN
 from volstore.core.rules import Refusal
@@ -14,7 +16,7 @@ from volstore.core.state import State
 from volstore.core.volumes.rows import Key, Volume
 from volstore.protocol.service_events import MOST_VOLUMES
 from volstore.protocol.volume_users import listed
-from volstore.protocol.work import LONGEST_ITEM, MOST_IMAGES, MOST_LEFT_BEHIND
+from volstore.protocol.work import LONGEST_FINDING, LONGEST_ITEM, MOST_IMAGES, MOST_LEFT_BEHIND
 
 SAME_IMAGES = "give that host the same images and Compose file as the holder, as with docker compose pull"
 _SAME_VERSION = "name the newer version in the Compose file or unit of both hosts, and pull it on both"
@@ -29,6 +31,17 @@ class ReportInventory(Command, frozen=True, tag="report-inventory"):
     node_id: str
     run_id: str
     inventory: rows.Inventory
+
+
+class ReportFindings(Command, frozen=True, tag="report-findings"):
+    """Replace a standby's inventory as ReportInventory does, and its findings too."""
+
+    namespace: str
+    volume_id: str
+    node_id: str
+    run_id: str
+    inventory: rows.Inventory
+    findings: rows.Findings
 
 
 def _size_refusal(found: rows.Inventory) -> Refusal | None:
@@ -48,15 +61,20 @@ def _size_refusal(found: rows.Inventory) -> Refusal | None:
     return None
 
 
-def _report(state: State, report: ReportInventory) -> Refusal | None:
+def _report(state: State, report: ReportInventory | ReportFindings) -> Refusal | None:
     if refusal := _size_refusal(report.inventory):
         return refusal
+    if isinstance(report, ReportFindings) and len(report.findings.misplaced) > LONGEST_FINDING:
+        return Refusal(400, f"validation: Misplaced may have {LONGEST_FINDING} characters")
     key = report.namespace, report.volume_id
     queue.settle(state, key)  # A queue from before level 10 has no row for its service yet, and this makes one.
     service, row = state.standbys.service(key), state.standbys.get(*key, report.node_id)
     if service is None or row is None or row.run_id != report.run_id:
         return None
-    queue.put(state, replace(rows.FullStandby(**asdict(row)), inventory=report.inventory))
+    if isinstance(report, ReportFindings):
+        row = replace(rows.CheckedStandby(**asdict(row)), findings=report.findings)
+    full = row if isinstance(row, rows.FullStandby) else rows.FullStandby(**asdict(row))
+    queue.put(state, replace(full, inventory=report.inventory))
     changed = images.after_report(rows.full_service(service), row.node_id, report.inventory)
     if row.node_id == service.last_holder and report.inventory.used:
         changed = replace(changed, mounted=mounts.volumes_in(service, report.inventory))
@@ -88,6 +106,12 @@ Declaration(
         len(state.standbys.of_volume(report.namespace, report.volume_id)) * LEAST_REWRITTEN
     ),
     names=lambda report: [in_namespace(report.namespace, report.volume_id), report.node_id],
+)
+dataclasses.replace(
+    DECLARATIONS[ReportInventory],
+    kind=ReportFindings,
+    level=13,
+    fall_back=lambda report: ReportInventory(*astuple(report)[:-1]),
 )
 
 

@@ -22,6 +22,7 @@ from volstore.core.standbys.rows import (
     Service,
     Sickness,
     Standby,
+    findings_of,
     inventory_of,
     standing_of,
 )
@@ -48,6 +49,7 @@ NO_FAILOVER = declare(
     "Then run `volstore volume failover {volume} automatic`.",
 )
 STANDBY_DIFFERS = declare("standby-differs", PROBLEM, "A standby lacks the holder's images or address.", IN_TEXT)
+DATA_MISPLACED = declare("data-misplaced", PROBLEM, "A service's data isn't on its volume.", IN_TEXT)
 LEFT_BEHIND = declare(
     "left-behind",
     NOTICE,
@@ -203,6 +205,8 @@ def _of_containers(state: State, key: Key, holder: Standby, *, fails: bool) -> I
     if found.crashing and not fails:
         text = f"{name} is failing on node {host}: {found.crashing}; see that container's log there"
         yield Problem(SERVICE_FAILING, text, holder.node_id, "", *key)
+    if misplaced := findings_of(holder).misplaced:
+        yield Problem(DATA_MISPLACED, f"{name} has data on node {host} alone: {misplaced}", holder.node_id, "", *key)
     if found.left_behind:
         text = f"{name} can write to {listed(found.left_behind)}, which would stay behind on node {host}"
         yield Problem(LEFT_BEHIND, text, holder.node_id, "", *key)

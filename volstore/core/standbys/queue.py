@@ -28,6 +28,7 @@ from volstore.core.standbys.rows import (
     FullService,
     Service,
     Standby,
+    findings_of,
     full_service,
     standing_of,
 )
@@ -141,13 +142,26 @@ def holder_of(state: State, key: Key) -> Standby | None:
     return next((row for row in state.standbys.of_volume(*key) if row.state == HOLDING), None)
 
 
+def loss_refusal(state: State, key: Key) -> Refusal | None:
+    """Refuse to move a service whose container would be deleted with data that isn't on the volumes."""
+    if (holder := holder_of(state, key)) is None or not (found := findings_of(holder)).would_delete:
+        return None
+    return Refusal(
+        409,
+        f"moving the service on volume {key[1]} would delete data: {found.misplaced}. "
+        f"{states.service_command('stop', key)} stops the service anyway",
+    )
+
+
 def drain_refusal(state: State, node_id: str) -> Refusal | None:
-    """Refuse a drain that would interrupt a maintenance, or leave updated data with only outdated standbys."""
+    """Refuse a drain that would interrupt a maintenance, delete data, or leave only outdated standbys."""
     for key in ((row.namespace, row.volume_id) for row in state.standbys.on_node(node_id) if row.state == HOLDING):
         text, stop = f"node {node_id} has the service on volume {key[1]}", states.service_command("stop", key)
         if states.desired_state(state, key) == MAINTENANCE:
             start = states.service_command("start", key)
             return Refusal(409, f"{text}, which is in maintenance: first run {start} or {stop}")
+        if refusal := loss_refusal(state, key):
+            return refusal
         waiting = (row for row in state.standbys.of_volume(*key) if row.state != HOLDING)
         first = next((row for row in waiting if not host_obstacle(state, row)), None)
         if first is not None and next_up(state, *key) is None:

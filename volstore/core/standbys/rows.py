@@ -88,6 +88,24 @@ def inventory_of(row: Standby) -> Inventory | None:
     return row.inventory if isinstance(row, FullStandby) else None
 
 
+class Findings(Frozen, frozen=True, kw_only=True):
+    """The further part of an inventory. protocol/work.py explains the fields."""
+
+    is_checked: bool = False
+    misplaced: str = ""
+    would_delete: bool = False
+
+
+class CheckedStandby(FullStandby, frozen=True, kw_only=True):
+    """The form of a standby that has reported its findings, from level 13 on."""
+
+    findings: Findings = Findings()
+
+
+def findings_of(row: Standby) -> Findings:
+    return row.findings if isinstance(row, CheckedStandby) else Findings()
+
+
 class Sickness(Frozen, frozen=True, kw_only=True):
     """Says that a service's volume doesn't work on the node that has it."""
 

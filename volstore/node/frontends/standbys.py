@@ -22,7 +22,13 @@ from volstore.node.frontends.claiming import RequestFailed, Update, WantedMount
 from volstore.node.frontends.mounting import Mounting
 from volstore.node.frontends.recovery import SicknessRecovery
 from volstore.node.frontends.service_reports import ServiceReports, Witness
-from volstore.node.frontends.standings import inventory_in, keep_reporting, keep_reporting_inventory, take_standing
+from volstore.node.frontends.standings import (
+    as_taken,
+    inventory_in,
+    keep_reporting,
+    keep_reporting_inventory,
+    take_standing,
+)
 from volstore.node.frontends.turns import Run, ServiceTurns, run_of
 from volstore.node.frontends.unfinished import UnfinishedServices
 from volstore.node.holds import hold_users
@@ -37,7 +43,7 @@ from volstore.node.work import RegistryUnavailable
 from volstore.protocol.phrases import NOT_ANSWERED
 from volstore.protocol.refusals import NO_VOLUME, NODE_UNREPORTED, UNKNOWN_FIELD
 from volstore.protocol.service_events import AILING, ENDED, FAILED, STUCK
-from volstore.protocol.work import Service, Standby, Work
+from volstore.protocol.work import Findings, Service, Standby, Work
 
 LOOK_SECONDS = 1.0
 """How often to check that a row's process is still alive, while that process isn't connected to the node agent."""
@@ -103,6 +109,10 @@ class LocalStandbys:
     def expects_pauses(self, owner: Process) -> bool:
         """Return whether this `volstore run` excuses its health check while its service is paused for a backup."""
         return any(run.owner == owner and run.expects_pauses for run in self._connected.values())
+
+    def findings_of(self, wanted: WantedMount) -> Findings | None:
+        run = self._connected.get((wanted.namespace, wanted.volume))
+        return None if run is None or run.inventory is None else run.inventory.findings
 
     def note_hold(self, wanted: WantedMount, owner: Process) -> None:
         """Note that a process asks for a hold. A run takes its turn up in this way, before it starts anything."""
@@ -280,7 +290,7 @@ class LocalStandbys:
             log.warning("service_failed", volume=run.wanted.volume, reason=text)
         else:
             log.info("service_stopped", volume=run.wanted.volume)
-        last = inventory_in(asked)
+        last = as_taken(inventory_in(asked), service)
         is_new = last and service and service.takes_inventory and last.used not in ({}, service.images)
         await self._turns.end(run, asked, event if service else "", text, last if is_new else None)
 
