@@ -93,11 +93,9 @@ def test_a_dead_holder_is_followed_by_any_version_and_is_welcome_back():
     machine = updated()
     machine.done(SetNodeStatus("a", "down"))
     assert demand.is_wanted(machine.state, "a")
-    machine = updated()
-    leave(machine, "a")
-    machine.done(LeaveQueue(*KEY, "a", "run"))
     machine = machine.restored()
-    machine.done(SetNodeStatus("a", "down"))
+    machine.done(LeaveQueue(*KEY, "a", "run"))
+    leave(machine, "a")  # The claim ends while the node is down, as it does at the takeover of a replicated volume.
     assert states(machine) == "b:called"
     takes(machine, "b")
     runs(machine, "b", "1")
@@ -106,6 +104,22 @@ def test_a_dead_holder_is_followed_by_any_version_and_is_welcome_back():
     finds(machine, "a", images={"app": "2"})
     fails(machine, "b")
     assert states(machine) == "a:called b:waiting"
+
+
+@pytest.mark.parametrize("cure", ["fence", "update"])
+def test_an_orderly_reboot_of_an_updated_holder_gives_the_earlier_version_no_turn(cure):
+    machine = updated()
+    leave(machine, "a")
+    machine.done(LeaveQueue(*KEY, "a", "run"))
+    machine = machine.restored()
+    machine.done(SetNodeStatus("a", "down"))
+    assert (states(machine), demand.is_wanted(machine.state, "a")) == ("b:waiting", False)
+    assert "volstore node fence -- a" in health(machine)["standbys-blocked"]
+    if cure == "fence":
+        machine.done(FenceNode("a", True))
+    else:
+        finds(machine, "b", images={"app": "2"})
+    assert states(machine) == "b:called"
 
 
 def test_an_update_by_a_move_counts_too():

@@ -511,3 +511,10 @@ def test_a_container_is_frozen_after_a_pause_and_killed_after_a_fence(host, serv
     service.has_left()
     until(lambda: not host.sh("docker ps -q"), "Docker has noticed the container's end")
     assert service.log() == ["starts"]
+
+
+def test_a_container_gets_the_whole_stop_timeout(host, service):
+    command = service.container("docker", "-d --rm").replace("echo stops", "sleep 11; echo stops")
+    service.start(command, f"{service.path} --stop-timeout 30s")
+    host.sh(f"systemctl stop {service.name}")
+    assert service.log() == ["starts", "stops"]

@@ -82,8 +82,12 @@ def test_a_unit_is_installed_updated_and_removed(lab):
     until(lambda: "is on node a" in b.sh(f"systemctl show -P StatusText {UNIT}"), "b waits again")
     assert queue() == ["a:holding", "b:waiting"]
 
-    a.sh("volstore service uninstall db")
+    a.sh("volstore volume move db b")
     is_given(["second"])
+    until(lambda: process(a) not in (first[0], "0\n") and "a:waiting" in queue(), "a takes its new command line up")
+    assert a.sh(f"cat /proc/{process(a).strip()}/cmdline").endswith("second\0")
+
+    a.sh("volstore service uninstall db")
     assert a.sh("find /etc -name 'volstore-run*'; systemctl list-units --all --no-legend 'volstore-run*'") == ""
 
     failed = a.run("volstore service install typo /srv/typo -- true")

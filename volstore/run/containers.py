@@ -211,10 +211,10 @@ class ServiceContainers:
                 seen_at = self._clock()
             await asyncio.sleep(_LOOK_SECONDS)
 
-    async def stop(self, found: list[Running], seconds: float) -> None:
+    async def stop(self, found: list[Running], seconds: float, *options: str) -> None:
         """Stop containers in order, each with its own stop signal and time-out. Without its engine, a container gets
         SIGTERM."""
-        left = await containers.ask_to_stop(found, self._run, seconds)
+        left = await containers.ask_to_stop(found, self._run, seconds, *options)
         for container in left:
             with contextlib.suppress(PermissionError):  # The node agent kills the container when the hold ends.
                 container.terminate()

@@ -45,6 +45,7 @@ class Facts(NamedTuple):
     policy: str
     is_removed: bool
     grace_seconds: float
+    has_own_grace: bool
     mounts: Sequence[Mapping[str, Any]]
     hostname_file: str
     arguments: Sequence[str]
@@ -79,6 +80,7 @@ def _facts(engine: str, shown: dict[str, Any]) -> Facts:
         policy=(shown["HostConfig"].get("RestartPolicy") or {}).get("Name", ""),
         is_removed=bool(shown["HostConfig"].get("AutoRemove")),
         grace_seconds=max(0, config.get("StopTimeout") or GRACE_SECONDS),
+        has_own_grace=config.get("StopTimeout") not in (None, GRACE_SECONDS),
         mounts=shown.get("Mounts") or (),
         hostname_file=shown.get("HostnamePath", ""),
         arguments=config.get("Cmd") or [],

@@ -51,9 +51,17 @@ _ENDING = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)
 _PASSED = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2, signal.SIGWINCH)
 
 
+def _content_of(file: Path | None) -> bytes:
+    try:
+        return file.read_bytes() if file else b""
+    except OSError:
+        return b""
+
+
 class Runner:
-    def __init__(self, socket_path: Path, service: Service) -> None:
-        self._service = service
+    def __init__(self, socket_path: Path, service: Service, unit_file: Path | None = None) -> None:
+        """If `unit_file` changes, the run exits at the end of its turn, and systemd starts the new command line."""
+        self._service, self._unit_file, self._unit = service, unit_file, _content_of(unit_file)
         self._agent = Agent(socket_path, {"Kind": "run", "Volume": service.volume, "Namespace": service.namespace})
         self._news = News()
         self._standing = Standing(service, self._news, self._agent)
@@ -110,6 +118,9 @@ class Runner:
                 end = await self._take_turn()
                 if end.status is not None:
                     return end.status
+                if _content_of(self._unit_file) != self._unit:
+                    news.say("its unit has changed, and starts again")
+                    return 0
                 if end.event:
                     await news.until(lambda: news.ending, _FAILED_SECONDS)
                 self._is_busy = False

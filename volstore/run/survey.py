@@ -75,6 +75,11 @@ class Survey:
         """How long the containers may take to stop, one after the other."""
         return sum(each.grace_seconds for each in self._known.values())
 
+    @property
+    def without_grace(self) -> set[Container]:
+        """The command's containers that have no time to stop of their own, and so get the service's."""
+        return {id for id, each in self._known.items() if not (each.has_own_grace or self._news.project)}
+
     async def stop_crashing(self) -> None:
         """Stop the containers that their restart policy keeps bringing back. Between two tries they have no process, so
         only the engine can find them."""

@@ -518,7 +518,11 @@ class Turn:
         await self._find_last_named()
         if found := self._containers.find():
             self._news.say(f"stopping its containers{why}")
-            await self._containers.stop(found, seconds)
+            patient = [each for each in found if each.container in self._survey.without_grace]
+            await asyncio.gather(
+                self._containers.stop(patient, seconds, "-t", str(math.ceil(seconds))),
+                self._containers.stop([each for each in found if each not in patient], seconds),
+            )
         await self._survey.stop_crashing()
         if command is not None:
             await command.ended.wait()

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from volstore.cli_common.output import Failed, complain, echo
 from volstore.common.private_files import replace_private, sync_folder
+from volstore.linux.engines.containers import cgroup_of
 from volstore.run.service import Service
 from volstore.setup.services import MARK, NEEDRESTART, RUN_PREFIX, UNITS, is_marked, output_of
 
@@ -58,6 +59,12 @@ def _quoted(word: str) -> str:
         raise Failed(f"Error: systemd refuses the argument {word!a}, because it has one of Unicode's noncharacters")
     inner = re.sub(r'["\\]', r"\\\g<0>", word).replace("%", "%%").replace("$", "$$")
     return '"' + _escaped(r"[\x00-\x1f\x7f]", inner) + '"'
+
+
+def own_file() -> Path | None:
+    """Return the file of the unit from `volstore service install` in which this process runs, if there is one."""
+    found = re.search(rf"/({RUN_PREFIX}[^/]+\.service)\b", cgroup_of(os.getpid()))
+    return UNITS / found[1] if found and os.getppid() == 1 else None
 
 
 class RunUnit:

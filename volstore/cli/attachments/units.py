@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 
 _TYPED = f"{__name__}.typed"
 _PATH_OF_UNITS = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_IDLE = ("standby", "maintenance")
 _QUEUE_SECONDS, _VERDICT_SECONDS = 30.0, 60.0
 
 
@@ -52,7 +53,8 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
     same command on each host that shall be able to run the service.
 
     COMMAND runs in the present directory, with PWD and HOME but no other variables of your shell. Repeat this
-    command to update the unit. A service that runs on this host isn't restarted, because a restart would move it.
+    command to update the unit. A service that runs on this host isn't restarted, and takes the new command line up
+    when it has moved or was stopped.
     """
     from volstore.run.images import named_in, pull_missing
     from volstore.setup.services import program_for_units
@@ -77,12 +79,12 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
         if service.compose and unit.lacks_variables():
             complain("Warning: this unit still gets neither PWD nor HOME. For those, uninstall the service first")
         unit.enable(text)
-        status = None
+        status, is_former = None, False
         if unit.runs(command, directory):
             status = _first_news(unit, service)
         elif unit.is_running() and _runs_here(socket_path, service):
             _warn_of_former_command(service)
-            status = _first_news(unit, service)
+            status, is_former = _first_news(unit, service), True
         # A run that systemd has started by itself may not be ready yet, or may end for a cause that has been mended
         # since. So only the end of a run that is started here counts as a failure.
         if status is None:
@@ -91,7 +93,7 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
                 raise unit.failure()
         echo(f"{unit.name}: {status}")
         echo(f"Its log: {unit.log}")
-        if (service.compose or named_in(service.command)) and not status.startswith(("standby", "maintenance")):
+        if (service.compose or named_in(service.command)) and not is_former and not status.startswith(_IDLE):
             _tell_verdict(socket_path, service)
 
 
@@ -167,10 +169,9 @@ def _tell_verdict(socket_path: Path, service: Service) -> None:
 
 def _warn_of_former_command(service: Service) -> None:
     where = {} if service.namespace == "default" else {"namespace": service.namespace}
-    stop, start = (command_line(f"service {verb}", service.volume, **where) for verb in ("stop", "start"))
     complain(
-        "Warning: the service goes on with its former command line on this host, because a restart would move it. "
-        f"Run `{stop}`, repeat this command, and run `{start}`"
+        "Warning: the service goes on with its former command line on this host, until it moves or is stopped. Install "
+        f"it on a standby too, and run `{command_line('volume move', service.volume, 'NODE', **where)}`"
     )
 
 

@@ -175,5 +175,16 @@ class FullService(Service, frozen=True, kw_only=True):
     """The IDs of earlier images, which a holder has replaced."""
 
 
+class CheckedService(FullService, frozen=True, kw_only=True):
+    """The form of a service that needs the fields of level 13."""
+
+    was_given_up: bool = False
+    """Whether the last holder had replaced an image, and was still running when it gave the volumes up."""
+
+
+def checked_service(service: Service) -> CheckedService:
+    return service if isinstance(service, CheckedService) else CheckedService(**asdict(service))
+
+
 def full_service(service: Service) -> FullService:
     return service if isinstance(service, FullService) else FullService(**asdict(service))

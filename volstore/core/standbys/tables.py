@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from volstore.core.standbys.rows import (
     STANDBY,
+    CheckedService,
     CheckedStandby,
     FullService,
     FullStandby,
@@ -32,7 +33,7 @@ class Standbys:
         self._by_volume: dict[Key, dict[str, Standby]] = {}
         self._by_node: dict[str, dict[Key, Standby]] = {}
         self.services: Table[Key, Service] = Table(
-            "services", Service, lambda row: row.key, grown(Service, FullService)
+            "services", Service, lambda row: row.key, grown(Service, FullService, CheckedService)
         )
         self._queue_of: dict[Key, Key] = {}
         """Maps each further volume of a service to the service's first volume."""
