@@ -263,3 +263,33 @@ def test_data_beside_the_volume_is_a_problem_and_no_planned_move_deletes_it(comm
         checks(machine, "a")
         assert health(machine) == {}
     machine.done(command)
+
+
+@pytest.mark.parametrize(
+    ("findings", "kinds"),
+    [
+        ({"command": "2"}, ["standby-differs"]),
+        ({"command": "2", "may_differ": True}, ["untried-standby"]),
+        ({"command": "1"}, ["untried-standby"]),
+        ({}, []),
+    ],
+)
+def test_a_standby_is_compared_by_its_whole_command(findings, kinds):
+    machine = with_inventories("ab")
+    checks(machine, "a", command="1", has_served=True)
+    checks(machine, "b", **findings)
+    assert list(health(machine)) == kinds
+
+
+def test_a_standby_is_tried_once_it_has_served_with_its_present_command():
+    machine = with_inventories("ab")
+    checks(machine, "a", command="1", has_served=True)
+    machine.done(MoveVolume(*KEY, "b"))
+    checks(machine, "a", command="1")
+    leave(machine, "a")
+    takes(machine, "b")
+    checks(machine, "b", command="1", has_served=True)
+    assert health(machine.restored()) == {}
+    checks(machine, "b", command="2", has_served=True)
+    checks(machine, "a", command="2")
+    assert "volstore volume move -- v " in health(machine)["untried-standby"]

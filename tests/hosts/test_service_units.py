@@ -122,3 +122,12 @@ def test_slips_in_a_containers_mounts_are_named_and_lose_no_data(lab):
         host.sh("volstore service uninstall db")
     assert "Its containers mount its volumes" in installs(a, "/srv/db:/pg/data")
     assert problems() == ""
+
+    assert "its command differs from the holder's" in installs(b, "/srv/typo:/pg/data")
+    assert "its command differs from the holder's" in problems()
+    assert a.run("volstore volume move db b").returncode
+    until(lambda: "doesn't mount volume db" in problems() and a.sh("docker ps -q"), "the service is back on a")
+    assert "Warning" not in installs(b, "/srv/db:/pg/data")
+    assert "untried-standby" in str(lab.api("GET", "/v1/volume/csi/db/problems?notices=true"))
+    a.sh("volstore volume move db b")
+    assert "untried-standby" not in str(lab.api("GET", "/v1/volume/csi/db/problems?notices=true"))

@@ -21,7 +21,7 @@ from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.other_disks import telling_of_binned_volumes
 from volstore.core.acl.callers import Rights, may_mount
 from volstore.core.standbys.commands import JoinQueue, JoinQueueAsJob, JoinQueueWithOthers, LeaveQueue, MoveVolume
-from volstore.core.standbys.inventories import ReportFindings, ReportInventory, difference
+from volstore.core.standbys.inventories import ReportFindings, ReportInventory, difference, has_other_command
 from volstore.core.standbys.queue import volumes_of
 from volstore.core.standbys.rows import (
     CALLED,
@@ -177,11 +177,13 @@ def service_work(state: State, row: Standby) -> work.Service | None:
     other, inventory = relief(state, service, but=row.node_id), inventory_of(row)
     findings = work.Findings(**asdict(row.findings)) if isinstance(row, CheckedStandby) else None
     return work.Service(
+        command_differs=has_other_command(state, row),
         failures=recent_failures(state, service, now),
         images=service.images,
         inventory=None if inventory is None else work.Inventory(**asdict(inventory), findings=findings),
         is_blocked=service.blocked_on == row.node_id,
         is_sick=sickness is not None and shown is None,
+        mounted=service.mounted,
         pause_ns=pause_left(state, service, now),
         relief="" if other is None else node_name(state, other.node_id),
         sickness=shown,
@@ -269,6 +271,9 @@ _STANDING = http.Object(
 _FINDINGS = http.Object(
     Findings,
     {
+        "Command": ("command", IDENTIFIER),
+        "MayDiffer": ("may_differ", http.Boolean()),
+        "HasServed": ("has_served", http.Boolean()),
         "IsChecked": ("is_checked", http.Boolean()),
         "Misplaced": ("misplaced", NAME),
         "WouldDelete": ("would_delete", http.Boolean()),

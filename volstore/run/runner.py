@@ -154,6 +154,7 @@ class Runner:
                 news.frozen, news.is_service = line.get("Frozen", {}), line.get("IsService", news.is_service)
                 news.is_queued, news.state = True, line.get("State", news.state)
                 news.holders_images = line.get("Images", news.holders_images)
+                news.mounted = line.get("Mounted", news.mounted)
                 if line.get("Turn", news.turn) != news.turn:
                     continue  # This line is about an earlier turn, which has ended.
                 news.has_turn, news.relief = line["Kind"] == "turn", line.get("Relief")

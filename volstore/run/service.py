@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import os
 import re
 import signal
@@ -57,6 +58,12 @@ class Service:
     on_start: str
     on_stop: str
     is_stop_time_given: bool = False
+    may_differ: bool = False
+
+    def digest(self) -> str:
+        """Return a digest of the command. It is slow and salted, because the command may contain a password."""
+        salt, words = os.fsencode(f"{self.namespace}/{self.volume}"), os.fsencode("\0".join(self.command))
+        return hashlib.scrypt(words, salt=salt, n=1 << 14, r=8, p=1, dklen=16).hex()
 
     @property
     def volume(self) -> str:
@@ -123,6 +130,10 @@ class News:
         """Why this host couldn't serve even if it had the volume, or "". The queue passes such a host over."""
         self.lack = ""
         """An obstacle that counts only between turns: the program that has vanished from this host."""
+        self.unfit = ""
+        """An obstacle that lasts as long as this run: its container has lacked one of the volumes in `mounted`."""
+        self.mounted: Sequence[str] = ()
+        """The volumes that the last holder's containers had."""
         self.project: Project | None = None
         self.holders_images: dict[str, str] = {}
         """The images that the last holder has used, each with its ID."""

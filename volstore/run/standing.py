@@ -6,6 +6,8 @@ queue, which is repeated whenever the node agent restarts.
 
 from __future__ import annotations
 
+import functools
+
 from volstore.protocol.control_socket import Line
 from volstore.run.agent import Agent
 from volstore.run.checks import NOT_PASSED
@@ -16,7 +18,7 @@ from volstore.run.service import NOT_STARTED, News, Service
 class Standing:
     def __init__(self, service: Service, news: News, agent: Agent) -> None:
         self._addresses = [str(address).partition("/")[0] for address in service.addresses]
-        self._news = news
+        self._service, self._news, self._digest = service, news, functools.cache(service.digest)
         self._agent = agent
         self._told: Line = {}
 
@@ -26,7 +28,7 @@ class Standing:
         return {
             "Unready": news.unready,
             "IsFailing": is_failing,
-            "Obstacle": news.obstacle or news.lack,
+            "Obstacle": news.obstacle or news.lack or news.unfit,
             "Addresses": self._addresses,
             "Inventory": self.inventory(),
         }
@@ -36,6 +38,9 @@ class Standing:
         news, verdict = self._news, self._news.verdict or Verdict()
         return {
             "Findings": {
+                "Command": self._digest() if news.is_service else "",
+                "MayDiffer": self._service.may_differ,
+                "HasServed": not news.unready,
                 "IsChecked": news.verdict is not None,
                 "Misplaced": verdict.misplaced,
                 "WouldDelete": verdict.would_delete,

@@ -59,6 +59,7 @@ class Survey:
         """Whether the engine has answered at the last look."""
         self._first: set[str] = set()
         """The names of the containers that came with the command, if they form no project. Later ones are guests."""
+        self._first_since = self._began
         self._first_until = math.inf if engines.own else self._clock() + FRESH_SECONDS
         self._using: dict[str, Facts] = {}
         """The containers whose images are reported, by name. One that Compose is just replacing stays among them."""
@@ -66,6 +67,8 @@ class Survey:
         self._left_behind: dict[Container, list[str]] = {}
         self._volumes = {directory: volume for volume, directory in directories.items()}
         self._points: dict[Container, dict[str, str]] = {}
+        self._is_single = bool(images.named_in(service.command))
+        """Whether the command is a `docker run` or `podman run`."""
         self._directory = ""
         self.renewed_at = -math.inf
         """When somebody last replaced or restarted a container. What a restart policy does doesn't count."""
@@ -105,7 +108,14 @@ class Survey:
                 await self._changed()
 
     async def until_up(self) -> None:
-        """Wait until the project's containers have started, and none of them crashes."""
+        """Wait until the project's containers have started, and none of them crashes. A `docker run` must first
+        show that it has the last holder's volumes."""
+        news, until = self._news, self._clock() + FRESH_SECONDS
+        while self._is_single and news.mounted and self._is_known and self._clock() < until:
+            await self.look()
+            if news.verdict is not None and not news.unfit:
+                break
+            await asyncio.sleep(UP_SECONDS / 4)
         while self._service.compose is not None and self._news.project is not None:
             await self.look()
             if not self._is_known or (self._known and all(map(self._is_up, self._known.values()))):
@@ -145,9 +155,15 @@ class Survey:
                 return [each for each in found if each.name in self._first]
         return await self._engines.members(self._news.project, "--all")
 
+    def note_restart(self) -> None:
+        """Take the next containers for the command's, which starts again after a maintenance."""
+        self._first, self._first_since = set(), time.time()
+        self._first_until = math.inf if self._engines.own else self._clock() + FRESH_SECONDS
+        self._news.verdict = None
+
     def _may_be_first(self, each: Facts) -> bool:
         """A `docker run` starts only one container, so any further container is a guest."""
-        return each.started >= self._began and not (self._first and images.named_in(self._service.command))
+        return each.started >= self._first_since and not (self._first and self._is_single)
 
     def _is_of_turn(self, each: Facts) -> bool:
         is_alive = each.status in ("running", "paused", "restarting")
@@ -238,12 +254,21 @@ class Survey:
 
     def _judge(self, found: list[Facts]) -> None:
         """A script may use a volume itself, and so may a hook or Compose, so no container needs to mount that."""
-        service = self._service
+        service, news = self._service, self._news
         others = " ".join([service.on_start, service.on_stop, *(service.compose.prefix if service.compose else ())])
-        is_plain = (service.compose or images.named_in(service.command)) and "VOLSTORE_PATH" not in others
+        is_plain = (service.compose or self._is_single) and "VOLSTORE_PATH" not in others
         paths = {id: path for id, path in service.paths.items() if is_plain and not (path and path in others)}
         self._points = {id: shown for id, shown in self._points.items() if id in self._known or not found}
-        self._news.verdict = placement.judge(paths, found, self._points) or self._news.verdict
+        news.verdict = placement.judge(paths, found, self._points) or news.verdict
+        if news.verdict is None or not self._is_single:
+            return
+        news.mounts = {f":{at}": volume for shown in self._points.values() for at, volume in shown.items()}
+        if lacking := [id for id in news.verdict.unmounted if id in news.mounted]:
+            news.used = {}  # The servers must go on comparing with the last holder that had the volume.
+            news.unfit = (
+                f"its container doesn't mount volume {lacking[0]}, which the last holder's did: correct the command "
+                "there, and repeat volstore service install"
+            )
 
     def _stays(self, mount: Mapping[str, Any]) -> bool:
         """Return whether a mount from this host's disks is for data. A single file is a setting or a socket, and a

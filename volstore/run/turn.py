@@ -356,6 +356,7 @@ class Turn:
             else:
                 failure = await self._unless_stopped(self._barrier.clear(self._containers, self._of_hook))
                 self._failure, self._is_clear = failure or self._failure, failure == ""
+                self._survey.note_restart()
         return step is Step.START
 
     def _kill_leftovers(self, command: Child) -> bool:
@@ -377,6 +378,7 @@ class Turn:
                 async with self._tasks() as tasks:
                     tasks.start(self._watch_health())
                     tasks.start(self._watch_link())
+                    tasks.start(self._leave_if_unfit())
                     await news.until(lambda: is_over() or news.in_maintenance)
                 if news.in_maintenance:
                     # Whoever ends the maintenance must wait for new evidence that the service works.
@@ -587,6 +589,12 @@ class Turn:
             if not await news.until(lambda: not should_leave(), 1):
                 self._failure = self._failure or news.obstacle
                 return news.wake()
+
+    async def _leave_if_unfit(self) -> None:
+        """End the turn if the container would serve an empty folder in place of a volume."""
+        await self._news.until(lambda: self._news.unfit)
+        self._failure = self._news.unfit
+        self._news.wake()
 
     async def _watch_hold(self, names: Line) -> None:
         """Wait until the node agent asks for a volume back, and note whether the reason is a fence."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -19,15 +19,16 @@ from volstore.cli_common.node_socket import answer
 from volstore.cli_common.output import Failed, complain, echo
 from volstore.common.text import command_line
 from volstore.protocol.phrases import NOT_ANSWERED
+from volstore.protocol.work import OTHER_COMMAND
 
 if TYPE_CHECKING:
+    from volstore.protocol.control_socket import Line
     from volstore.run.service import Service
     from volstore.setup.run_unit import RunUnit
 
 _TYPED = f"{__name__}.typed"
 _PATH_OF_UNITS = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-_IDLE = ("standby", "maintenance")
-_QUEUE_SECONDS, _VERDICT_SECONDS = 30.0, 60.0
+_QUEUE_SECONDS, _VERDICT_SECONDS, _COMPARE_SECONDS = 30.0, 60.0, 5.0
 
 
 class _KeepsArguments(SingleDash):
@@ -93,7 +94,9 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
                 raise unit.failure()
         echo(f"{unit.name}: {status}")
         echo(f"Its log: {unit.log}")
-        if (service.compose or named_in(service.command)) and not is_former and not status.startswith(_IDLE):
+        if status.startswith("standby"):
+            _tell_difference(socket_path, service)
+        elif (service.compose or named_in(service.command)) and not is_former and not status.startswith("maintenance"):
             _tell_verdict(socket_path, service)
 
 
@@ -147,20 +150,34 @@ def _runs_here(socket_path: Path, service: Service) -> bool:
     )
 
 
-def _tell_verdict(socket_path: Path, service: Service) -> None:
-    """Wait until the run has looked at its containers' mounts, and say whether their data is on the volumes."""
-    asked = {"Do": "findings", "Volume": service.volume, "Namespace": service.namespace}
-    end, why = time.monotonic() + _VERDICT_SECONDS, "none of them has been seen running"
-    found = None
+def _findings(socket_path: Path, service: Service, seconds: float, is_final: Callable[[Line], bool]) -> Line:
+    """Ask for the run's findings until they are final, for at most so many seconds. They may be empty."""
+    asked, end = (
+        {"Do": "findings", "Volume": service.volume, "Namespace": service.namespace},
+        time.monotonic() + seconds,
+    )
     try:
-        while time.monotonic() < end and _runs_here(socket_path, service):
-            if (found := answer(socket_path, asked)) is None or found["IsChecked"]:
-                break
+        while (found := answer(socket_path, asked)) and not is_final(found) and time.monotonic() < end:
             time.sleep(0.3)
     except Failed as error:  # A node agent of 0.5.0 doesn't know the request.
-        why = error.message.removeprefix("Error: ")
-    if not (found and found["IsChecked"]):
-        complain(f"Warning: the mounts of the service's containers aren't checked yet, as {why}; see volstore status")
+        complain(f"Warning: the service can't be checked: {error.message.removeprefix('Error: ')}")
+        return {}
+    return found or {}
+
+
+def _tell_difference(socket_path: Path, service: Service) -> None:
+    found = _findings(socket_path, service, _COMPARE_SECONDS, lambda found: found["CommandDiffers"] is not None)
+    if found.get("CommandDiffers"):
+        complain(f"Warning: this host is a standby, but {OTHER_COMMAND}")
+
+
+def _tell_verdict(socket_path: Path, service: Service) -> None:
+    """Wait until the run has looked at its containers' mounts, and say whether their data is on the volumes."""
+    found = _findings(
+        socket_path, service, _VERDICT_SECONDS, lambda found: found["IsChecked"] or not _runs_here(socket_path, service)
+    )
+    if not found.get("IsChecked"):
+        complain("Warning: no container of the service has been checked for its mounts yet; see volstore status")
     elif found["Misplaced"]:
         complain(f"Warning: the service's data isn't on its volume: {found['Misplaced']}")
     else:

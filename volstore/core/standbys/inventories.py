@@ -16,11 +16,12 @@ from volstore.core.state import State
 from volstore.core.volumes.rows import Key, Volume
 from volstore.protocol.service_events import MOST_VOLUMES
 from volstore.protocol.volume_users import listed
-from volstore.protocol.work import LONGEST_FINDING, LONGEST_ITEM, MOST_IMAGES, MOST_LEFT_BEHIND
+from volstore.protocol.work import LONGEST_FINDING, LONGEST_ITEM, MOST_IMAGES, MOST_LEFT_BEHIND, OTHER_COMMAND
 
 SAME_IMAGES = "give that host the same images and Compose file as the holder, as with docker compose pull"
 _SAME_VERSION = "name the newer version in the Compose file or unit of both hosts, and pull it on both"
 """After a takeover it is the holder that may have the earlier version."""
+_MOST_REMEMBERED = 100
 
 
 class ReportInventory(Command, frozen=True, tag="report-inventory"):
@@ -61,11 +62,25 @@ def _size_refusal(found: rows.Inventory) -> Refusal | None:
     return None
 
 
+def _findings_refusal(found: rows.Findings) -> Refusal | None:
+    if max(len(found.misplaced), len(found.command)) > LONGEST_FINDING:
+        return Refusal(400, f"validation: each text of the findings may have {LONGEST_FINDING} characters")
+    return None
+
+
+def _with_findings(service: rows.FullService, node_id: str, found: rows.Findings) -> rows.FullService:
+    if not (found.has_served and found.command):
+        return service
+    checked = rows.checked_service(service)
+    served = {**checked.served, node_id: found.command}
+    return replace(checked, served=dict(list(served.items())[-_MOST_REMEMBERED:]))
+
+
 def _report(state: State, report: ReportInventory | ReportFindings) -> Refusal | None:
     if refusal := _size_refusal(report.inventory):
         return refusal
-    if isinstance(report, ReportFindings) and len(report.findings.misplaced) > LONGEST_FINDING:
-        return Refusal(400, f"validation: Misplaced may have {LONGEST_FINDING} characters")
+    if isinstance(report, ReportFindings) and (refusal := _findings_refusal(report.findings)):
+        return refusal
     key = report.namespace, report.volume_id
     queue.settle(state, key)  # A queue from before level 10 has no row for its service yet, and this makes one.
     service, row = state.standbys.service(key), state.standbys.get(*key, report.node_id)
@@ -82,6 +97,8 @@ def _report(state: State, report: ReportInventory | ReportFindings) -> Refusal |
     for other in state.standbys.of_volume(*key):
         if (inventory := rows.inventory_of(other)) is not None:
             changed = images.after_report(changed, other.node_id, inventory)
+    if isinstance(report, ReportFindings):
+        changed = _with_findings(changed, row.node_id, report.findings)
     queue.put_service(state, changed)
     _prefer_equals(state, key)
     queue.settle(state, key)
@@ -126,6 +143,23 @@ def container_volumes(state: State, key: Key) -> list[Volume]:
     return [volume for id in of_holder(state, key).volumes if (volume := state.volume(key[0], id)) is not None]
 
 
+def has_other_command(state: State, row: rows.Standby) -> bool:
+    """Whether the standby's command is known to differ from the holder's, without the owner having accepted that."""
+    holder = queue.holder_of(state, (row.namespace, row.volume_id))
+    own, held = rows.findings_of(row), rows.findings_of(holder or row)
+    return (
+        bool(own.command and held.command) and own.command != held.command and not (own.may_differ or held.may_differ)
+    )
+
+
+def is_untried(state: State, row: rows.Standby) -> bool:
+    """Whether the standby has yet to serve with its present command. Only a start shows a missing file or network."""
+    service, command = state.standbys.service((row.namespace, row.volume_id)), rows.findings_of(row).command
+    return bool(command) and not (
+        isinstance(service, rows.CheckedService) and service.served.get(row.node_id) == command
+    )
+
+
 def difference(state: State, row: rows.Standby) -> str:
     """Return how a standby would serve otherwise than the holder does, and the cure, or "" if nothing is known to
     differ. That is no obstacle, because such a standby is better than none when the holder is dead."""
@@ -144,7 +178,8 @@ def difference(state: State, row: rows.Standby) -> str:
         if why := queue.mount_obstacle(state, node, volume):
             return f"its containers couldn't mount volume {volume.id}, as {why}"
     found, held = rows.inventory_of(row) or rows.Inventory(), of_holder(state, key)
-    return _other_images(found, held.used) or mounts.difference(found, held)
+    why = _other_images(found, held.used) or mounts.difference(found, held)
+    return why or (OTHER_COMMAND if has_other_command(state, row) else "")
 
 
 def _other_images(own: rows.Inventory, used: dict[str, str]) -> str:

@@ -48,7 +48,10 @@ NO_FAILOVER = declare(
     "Give the service a standby, and its hosts fence devices unless the volume is replicated. "
     "Then run `volstore volume failover {volume} automatic`.",
 )
-STANDBY_DIFFERS = declare("standby-differs", PROBLEM, "A standby lacks the holder's images or address.", IN_TEXT)
+STANDBY_DIFFERS = declare(
+    "standby-differs", PROBLEM, "A standby lacks the holder's command, images or address.", IN_TEXT
+)
+UNTRIED_STANDBY = declare("untried-standby", NOTICE, "A standby hasn't yet served with its command.", IN_TEXT)
 DATA_MISPLACED = declare("data-misplaced", PROBLEM, "A service's data isn't on its volume.", IN_TEXT)
 LEFT_BEHIND = declare(
     "left-behind",
@@ -233,6 +236,13 @@ def _of_standbys(state: State, key: Key, holder: Standby, rows: list[Standby], *
         elif not obstacle and (why := inventories.difference(state, row) or queue.why_held_back(state, row)):
             text = f"the standby on node {host} isn't ready for {name}: {why}"
             yield Problem(STANDBY_DIFFERS, text, row.node_id, "", *key)
+        elif not obstacle and inventories.is_untried(state, row):
+            where = {} if key[0] == DEFAULT_NAMESPACE else {"namespace": key[0]}
+            text = (
+                f"node {host} hasn't yet run {name} with its present command, and may lack a file or a network; "
+                f"try it with {command_line('volume move', key[1], host, **where)}"
+            )
+            yield Problem(UNTRIED_STANDBY, text, row.node_id, "", *key)
 
 
 def _is_recovering(service: Service, rows: list[Standby], holder: Standby | None, now: int) -> bool:

@@ -94,6 +94,9 @@ class Findings(Frozen, frozen=True, kw_only=True):
     is_checked: bool = False
     misplaced: str = ""
     would_delete: bool = False
+    command: str = ""
+    may_differ: bool = False
+    has_served: bool = False
 
 
 class CheckedStandby(FullStandby, frozen=True, kw_only=True):
@@ -180,6 +183,8 @@ class CheckedService(FullService, frozen=True, kw_only=True):
 
     was_given_up: bool = False
     """Whether the last holder had replaced an image, and was still running when it gave the volumes up."""
+    served: dict[str, str] = field(default_factory=dict)
+    """For each node, the digest of the command with which it has last served."""
 
 
 def checked_service(service: Service) -> CheckedService:

@@ -43,7 +43,7 @@ from volstore.node.work import RegistryUnavailable
 from volstore.protocol.phrases import NOT_ANSWERED
 from volstore.protocol.refusals import NO_VOLUME, NODE_UNREPORTED, UNKNOWN_FIELD
 from volstore.protocol.service_events import AILING, ENDED, FAILED, STUCK
-from volstore.protocol.work import Findings, Service, Standby, Work
+from volstore.protocol.work import Service, Standby, Work
 
 LOOK_SECONDS = 1.0
 """How often to check that a row's process is still alive, while that process isn't connected to the node agent."""
@@ -110,9 +110,15 @@ class LocalStandbys:
         """Return whether this `volstore run` excuses its health check while its service is paused for a backup."""
         return any(run.owner == owner and run.expects_pauses for run in self._connected.values())
 
-    def findings_of(self, wanted: WantedMount) -> Findings | None:
-        run = self._connected.get((wanted.namespace, wanted.volume))
-        return None if run is None or run.inventory is None else run.inventory.findings
+    def verdict_on(self, wanted: WantedMount) -> dict[str, object] | None:
+        """Return a run's findings for `volstore service install`, or None if the run reports none. CommandDiffers is
+        None until the servers have compared the run's command."""
+        run, service = self._connected.get(key := (wanted.namespace, wanted.volume)), self._service_of(key)
+        if run is None or run.inventory is None or (found := run.inventory.findings) is None:
+            return None
+        is_compared = service is not None and service.inventory == as_taken(run.inventory, service)
+        differs = service.command_differs if service is not None and is_compared else None
+        return {"IsChecked": found.is_checked, "Misplaced": found.misplaced, "CommandDiffers": differs}
 
     def note_hold(self, wanted: WantedMount, owner: Process) -> None:
         """Note that a process asks for a hold. A run takes its turn up in this way, before it starts anything."""

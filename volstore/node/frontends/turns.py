@@ -205,7 +205,7 @@ class ServiceTurns:
         details = {"Turn": turn, "Adopt": run.adopted, "Relief": None if service is None else service.relief}
         details |= {"InPlace": run.in_place, "TakesStanding": True, "IsService": not run.is_job}
         if service is not None:
-            details |= {"State": service.state, "Images": service.images}
+            details |= {"State": service.state, "Images": service.images, "Mounted": service.mounted}
         if why == NOT_ANSWERED:
             run.kept_since = min(run.kept_since, now)
             return Update("waits", why) if now - run.kept_since >= 1 else None
