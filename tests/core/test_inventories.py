@@ -292,4 +292,4 @@ def test_a_standby_is_tried_once_it_has_served_with_its_present_command():
     assert health(machine.restored()) == {}
     checks(machine, "b", command="2", has_served=True)
     checks(machine, "a", command="2")
-    assert "volstore volume move -- v " in health(machine)["untried-standby"]
+    assert "volstore service move -- v " in health(machine)["untried-standby"]

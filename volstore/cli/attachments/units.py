@@ -111,7 +111,11 @@ def uninstall(volume: str, namespace: str) -> None:
     with _unit_of(namespace, volume) as unit:
         if not unit.file.exists():
             raise Failed(f"Error: the service {volume} isn't installed on this host: there is no {unit.file}")
+        had_containers = "docker.service" in unit.shown("Wants")["Wants"].split()
         unit.remove()
+        if had_containers:
+            echo("Its paths stay as links that lead nowhere, so that no container starts without its volume")
+            echo("Delete those links once you have removed the service's containers")
 
 
 @contextmanager
@@ -188,7 +192,7 @@ def _warn_of_former_command(service: Service) -> None:
     where = {} if service.namespace == "default" else {"namespace": service.namespace}
     complain(
         "Warning: the service goes on with its former command line on this host, until it moves or is stopped. Install "
-        f"it on a standby too, and run `{command_line('volume move', service.volume, 'NODE', **where)}`"
+        f"it on a standby too, and run `{command_line('service move', service.volume, 'NODE', **where)}`"
     )
 
 

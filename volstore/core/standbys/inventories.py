@@ -18,7 +18,7 @@ from volstore.protocol.service_events import MOST_VOLUMES
 from volstore.protocol.volume_users import listed
 from volstore.protocol.work import LONGEST_FINDING, LONGEST_ITEM, MOST_IMAGES, MOST_LEFT_BEHIND, OTHER_COMMAND
 
-SAME_IMAGES = "give that host the same images and Compose file as the holder, as with docker compose pull"
+SAME_IMAGES = "repeat volstore service install there, which pulls missing images, or copy them from the holder"
 _SAME_VERSION = "name the newer version in the Compose file or unit of both hosts, and pull it on both"
 """After a takeover it is the holder that may have the earlier version."""
 _MOST_REMEMBERED = 100

@@ -240,7 +240,7 @@ def _of_standbys(state: State, key: Key, holder: Standby, rows: list[Standby], *
             where = {} if key[0] == DEFAULT_NAMESPACE else {"namespace": key[0]}
             text = (
                 f"node {host} hasn't yet run {name} with its present command, and may lack a file or a network; "
-                f"try it with {command_line('volume move', key[1], host, **where)}"
+                f"try it with {command_line('service move', key[1], host, **where)}"
             )
             yield Problem(UNTRIED_STANDBY, text, row.node_id, "", *key)
 
