@@ -293,3 +293,10 @@ def test_a_standby_is_tried_once_it_has_served_with_its_present_command():
     checks(machine, "b", command="2", has_served=True)
     checks(machine, "a", command="2")
     assert "volstore service move -- v " in health(machine)["untried-standby"]
+
+
+def test_the_first_id_of_an_images_content_stays():
+    machine = with_inventories("ab")
+    checks(machine, "a", contents={"one": "a1"})
+    checks(machine, "b", contents={"one": "b1", "two": "b2"})
+    assert machine.restored().state.standbys.service(KEY).contents == {"one": "a1", "two": "b2"}

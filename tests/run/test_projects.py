@@ -1,5 +1,6 @@
 """What `volstore run` reads from Compose's command lines, labels and images. tests/hosts has the real Compose."""
 
+import json
 import shlex
 from types import SimpleNamespace
 
@@ -7,6 +8,8 @@ import pytest
 
 from volstore.linux.engines.compose import ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL, Project
 from volstore.run import compose, images, plans
+from volstore.run.engines import Engines
+from volstore.run.service import News
 
 
 @pytest.mark.parametrize(
@@ -99,3 +102,28 @@ def test_a_plan_has_the_mounts_of_volumes_and_the_networks_that_compose_expects(
     assert (plan.images, plan.mounts, plan.networks) == (["pg"], {"pg": "", "pg:/db/x": "v/x"}, ["proxy"])
     part["volumes_from"] = ["other"]
     assert plans.plan_of(Project("app"), config, {"v": "/srv/db"}).mounts == {}
+
+
+@pytest.mark.parametrize(
+    ("difference", "is_same"),
+    [
+        ({"Created": "2026-01-01T01:00:00+01:00", "Config": {"Env": None}}, True),
+        ({"RootFS": {"Layers": ["sha256:2"]}}, False),
+        ({"Config": {"Env": ["VERSION=2"]}}, False),
+        ({"Created": "2026-01-02T00:00:00Z"}, False),
+    ],
+)
+async def test_an_image_with_the_holders_content_is_reported_under_the_holders_id(difference, is_same):
+    async def id_on_host(news, id, **shown):
+        async def ask(engine, *words):
+            image = {"Created": "2026-01-01T00:00:00Z", "RootFS": {"Layers": ["sha256:1"]}, "Config": {"Env": []}}
+            return f"sha256:{id}\n" if "pg" in words else json.dumps([image | shown])
+
+        engines = Engines(SimpleNamespace(command=()), news, None)
+        engines.ask = ask
+        return (await engines.image_ids("docker", ["pg"]))["pg"]
+
+    holder, standby = News(), News()
+    assert await id_on_host(holder, "a" * 64) == "a" * 64
+    standby.contents = {digest: id for id, digest in holder.digests.items()}
+    assert await id_on_host(standby, "b" * 64, **difference) == ("a" if is_same else "b") * 64

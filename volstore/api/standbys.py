@@ -27,6 +27,7 @@ from volstore.core.standbys.rows import (
     CALLED,
     HOLDING,
     STANDBY,
+    CheckedService,
     CheckedStandby,
     Findings,
     Inventory,
@@ -178,6 +179,7 @@ def service_work(state: State, row: Standby) -> work.Service | None:
     findings = work.Findings(**asdict(row.findings)) if isinstance(row, CheckedStandby) else None
     return work.Service(
         command_differs=has_other_command(state, row),
+        contents=service.contents if isinstance(service, CheckedService) else {},
         failures=recent_failures(state, service, now),
         images=service.images,
         inventory=None if inventory is None else work.Inventory(**asdict(inventory), findings=findings),
@@ -272,6 +274,7 @@ _FINDINGS = http.Object(
     Findings,
     {
         "Command": ("command", IDENTIFIER),
+        "Contents": ("contents", http.MapOf(IDENTIFIER)),
         "MayDiffer": ("may_differ", http.Boolean()),
         "HasServed": ("has_served", http.Boolean()),
         "IsChecked": ("is_checked", http.Boolean()),

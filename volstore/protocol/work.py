@@ -182,9 +182,11 @@ class Findings(Message, frozen=True, kw_only=True):
       `would_delete` says that the engine deletes that data when the container stops.
     - `command` is a digest of a service's command, and is empty for a job. `may_differ` says that the owner has given
       this host another command on purpose. `has_served` says that the command has worked in this turn.
+    - `contents` maps a digest of each used image's content to the ID in `used`.
     """
 
     command: str = ""
+    contents: dict[str, str] = {}
     has_served: bool = False
     is_checked: bool = False
     may_differ: bool = False
@@ -236,9 +238,12 @@ class Service(Message, frozen=True, kw_only=True):
     - `state` is what the owner has set (service_states.py).
     - `images` is the last `Inventory.used` of a holder, and `mounted` are the volumes that its containers had.
     - `command_differs` says that this node's command isn't the holder's.
+    - `contents` has the `Findings.contents` of the holders so far. Each host reports an image under the ID found here,
+      because Docker's two image stores give one image different IDs.
     """
 
     command_differs: bool = False
+    contents: dict[str, str] = {}
     failures: int = 0
     images: dict[str, str] = {}
     inventory: Inventory | None = None

@@ -39,7 +39,7 @@ _SOCKET = "/run/docker.sock"
 class Barrier:
     def __init__(self, service: Service, news: News, children: Children) -> None:
         self._service, self._news = service, news
-        self._engines = Engines(replace(service, user=None), children)  # The service's user may have no access.
+        self._engines = Engines(replace(service, user=None), news, children)  # The service's user may have no access.
         self._began, self._text = time.time(), clients.text_of(service)
         self._clients: dict[tuple[str, ...], Container | None] = {}
         """The command lines of the engines' clients in this turn, each with the container that it has started."""

@@ -5,6 +5,7 @@ An engine may be down or hang, and each question raises OSError then.
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 import re
@@ -19,7 +20,7 @@ from volstore.linux.engines.compose import ONE_OFF_LABEL, PROJECT_LABEL, Project
 from volstore.linux.engines.containers import DOCKER, PODMAN, Container
 from volstore.linux.process.workload import Children
 from volstore.run.plans import Plan, plan_of
-from volstore.run.service import Service
+from volstore.run.service import News, Service
 
 ASK_SECONDS = 20.0
 GRACE_SECONDS = 10.0
@@ -96,8 +97,8 @@ def _json_in(text: str) -> Any:
 class Engines:
     """`own` is the engine that the command line names, or "" if it names none."""
 
-    def __init__(self, service: Service, children: Children) -> None:
-        self._service, self._children = service, children
+    def __init__(self, service: Service, news: News, children: Children) -> None:
+        self._service, self._news, self._children = service, news, children
         named = re.search(r"(?:^|[\s/;&(])(docker|podman)(?:-compose)?\s", " ".join(service.command))
         self.own = named[1] if named else ""
 
@@ -128,6 +129,7 @@ class Engines:
                 found += [_facts(engine, shown) for shown in _json_in(text)]
             except (ValueError, LookupError, TypeError) as error:
                 raise OSError(f"the output of {engine} inspect can't be read: {error!r}") from None
+        found = [each._replace(image_id=await self._common_id(each.container.engine, each.image_id)) for each in found]
         return sorted(found, key=lambda each: each.created)
 
     async def listed(self, engine: str, *options: str) -> list[Container]:
@@ -150,7 +152,22 @@ class Engines:
             await self.ask(engine, "version")  # If the engine answers, one of the images is missing.
             singles = [await self.image_ids(engine, [name]) for name in names if len(names) > 1]
             return {name: id for single in singles for name, id in single.items()}
-        return dict(zip(names, re.findall(r"^(?:sha256:)?([0-9a-f]{64})$", text, re.MULTILINE), strict=False))
+        ids = re.findall(r"^(?:sha256:)?([0-9a-f]{64})$", text, re.MULTILINE)
+        return {name: await self._common_id(engine, id) for name, id in zip(names, ids, strict=False)}
+
+    async def _common_id(self, engine: str, id: str) -> str:
+        """Return the ID under which all hosts report an image. One of Docker's image stores names an image by its
+        manifest, and the other by its configuration, but both show the same content."""
+        news = self._news
+        if id not in news.digests:
+            try:
+                shown = _json_in(await self.ask(engine, "image", "inspect", id))[0]
+                settings = [(shown.get("Config") or {}).get(key) or [] for key in ("Env", "Entrypoint", "Cmd")]
+                content = [shown["RootFS"]["Layers"], datetime.fromisoformat(shown["Created"]).timestamp(), settings]
+            except (OSError, ValueError, LookupError, TypeError):  # A container's image may have been deleted.
+                return id
+            news.digests[id] = hashlib.sha256(json.dumps(content).encode()).hexdigest()[:32]
+        return news.contents.get(news.digests[id], id)
 
     async def read_project(self) -> Plan:
         """Return what the command would start. Only Compose 2 can tell."""

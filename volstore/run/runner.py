@@ -66,7 +66,7 @@ class Runner:
         self._news = News()
         self._standing = Standing(service, self._news, self._agent)
         self._children = Children()
-        self._engines = Engines(service, self._children)
+        self._engines = Engines(service, self._news, self._children)
         self._barrier = Barrier(service, self._news, self._children)
         self._readiness = Readiness(service, self._news, self._engines)
         self._waits = f"standby: {service.volume}"
@@ -154,7 +154,7 @@ class Runner:
                 news.frozen, news.is_service = line.get("Frozen", {}), line.get("IsService", news.is_service)
                 news.is_queued, news.state = True, line.get("State", news.state)
                 news.holders_images = line.get("Images", news.holders_images)
-                news.mounted = line.get("Mounted", news.mounted)
+                news.mounted, news.contents = line.get("Mounted", news.mounted), line.get("Contents", news.contents)
                 if line.get("Turn", news.turn) != news.turn:
                     continue  # This line is about an earlier turn, which has ended.
                 news.has_turn, news.relief = line["Kind"] == "turn", line.get("Relief")

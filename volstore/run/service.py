@@ -137,6 +137,10 @@ class News:
         self.project: Project | None = None
         self.holders_images: dict[str, str] = {}
         """The images that the last holder has used, each with its ID."""
+        self.contents: dict[str, str] = {}
+        """For the digest of an image's content, the ID under which all hosts report that image."""
+        self.digests: dict[str, str] = {}
+        """The digests of the contents of the images that this run has seen, by their IDs."""
         self.own_images: Sequence[str] = ()
         """The names of the images in this host's command or Compose file."""
         self.planned_mounts: dict[str, str] = {}

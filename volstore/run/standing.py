@@ -39,6 +39,7 @@ class Standing:
         return {
             "Findings": {
                 "Command": self._digest() if news.is_service else "",
+                "Contents": {news.digests[id]: id for id in news.used.values() if id in news.digests},
                 "MayDiffer": self._service.may_differ,
                 "HasServed": not news.unready,
                 "IsChecked": news.verdict is not None,

@@ -63,17 +63,22 @@ def _size_refusal(found: rows.Inventory) -> Refusal | None:
 
 
 def _findings_refusal(found: rows.Findings) -> Refusal | None:
-    if max(len(found.misplaced), len(found.command)) > LONGEST_FINDING:
+    if len(found.contents) > MOST_IMAGES:
+        return Refusal(400, f"validation: Contents may have {MOST_IMAGES} entries")
+    if max(map(len, (found.misplaced, found.command, *found.contents, *found.contents.values()))) > LONGEST_FINDING:
         return Refusal(400, f"validation: each text of the findings may have {LONGEST_FINDING} characters")
     return None
 
 
 def _with_findings(service: rows.FullService, node_id: str, found: rows.Findings) -> rows.FullService:
-    if not (found.has_served and found.command):
-        return service
     checked = rows.checked_service(service)
-    served = {**checked.served, node_id: found.command}
-    return replace(checked, served=dict(list(served.items())[-_MOST_REMEMBERED:]))
+    served = checked.served | ({node_id: found.command} if found.has_served and found.command else {})
+    contents = checked.contents | {key: id for key, id in sorted(found.contents.items()) if key not in checked.contents}
+    return replace(checked, served=_latest(served), contents=_latest(contents))
+
+
+def _latest(entries: dict[str, str]) -> dict[str, str]:
+    return dict(list(entries.items())[-_MOST_REMEMBERED:])
 
 
 def _report(state: State, report: ReportInventory | ReportFindings) -> Refusal | None:

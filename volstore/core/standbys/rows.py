@@ -97,6 +97,7 @@ class Findings(Frozen, frozen=True, kw_only=True):
     command: str = ""
     may_differ: bool = False
     has_served: bool = False
+    contents: dict[str, str] = field(default_factory=dict)
 
 
 class CheckedStandby(FullStandby, frozen=True, kw_only=True):
@@ -185,6 +186,8 @@ class CheckedService(FullService, frozen=True, kw_only=True):
     """Whether the last holder had replaced an image, and was still running when it gave the volumes up."""
     served: dict[str, str] = field(default_factory=dict)
     """For each node, the digest of the command with which it has last served."""
+    contents: dict[str, str] = field(default_factory=dict)
+    """For the digest of an image's content, the ID under which a holder has first reported that image."""
 
 
 def checked_service(service: Service) -> CheckedService:

@@ -62,6 +62,7 @@ def inventory_in(fields: dict[str, Any]) -> Inventory | None:
     given = dict(fields["Inventory"])
     if findings := dict(given.pop("Findings", {})):
         findings["Misplaced"] = _line(findings.get("Misplaced", ""), LONGEST_FINDING)
+        findings["Contents"] = _cut(findings.get("Contents", {}))
     cut = {name: _cut(value) for name, value in given.items()}
     return msgspec.convert(cut | {"Findings": findings or None}, Inventory)
 
