@@ -109,9 +109,7 @@ def boot(app, host):
     host.boot()
     plug_into_switch(app.lab, host)
     until(lambda: f"{host.name}:" in app.queue() and "volstore run: " in host.sh("journalctl -b"), "its run is back")
-    started = host.sh("docker events --since 1 --until 0s --filter event=start -f type=container")
-    assert set(re.findall(r"[( ]name=([\w-]+)", started)) <= {"app-worker-1"}  # That container has no volume.
-    until(lambda: not host.sh("docker ps -q"), "the run has stopped the worker")
+    assert host.sh("docker events --since 1 --until 0s --filter event=start") == ""
 
 
 def has_every_order(app):

@@ -187,9 +187,7 @@ class Replicas:
         return {copy["NodeName"]: copy for copy in answer["Copies"]}
 
     def problems(self):
-        """Most scenarios never give the standby a turn, so that notice is left out."""
-        details = self.cluster.api("GET", "/v1/operator/health")["Details"]
-        return "\n".join(problem["Text"] for problem in details if problem["Kind"] != "untried-standby")
+        return "\n".join(problem["Text"] for problem in self.cluster.api("GET", "/v1/operator/health")["Details"])
 
     def is_down(self, host):
         return {node["Name"]: node["Status"] for node in self.cluster.api("GET", "/v1/nodes")}[host.name] == "down"
