@@ -153,7 +153,7 @@ def _without_hosts(state: State, found: re.Match[str]) -> str:
     if plugin is None or plugin.has_instances:
         return found[0]
     return (
-        f"{found[0]}; this plugin is only registered, and no host runs it, so volstore can't reach its disks. To add "
+        f"{found[0]}; this plugin is only registered, and no host runs it, so its disks are out of reach. To add "
         "or remove a volume without touching its disk, use volume register or volume deregister"
     )
 
