@@ -97,8 +97,11 @@ class _Breaking:
 
 
 @pytest.mark.parametrize("fault", [ConnectionResetError, RuntimeError])
-async def test_a_stream_that_breaks_off_lacks_its_last_chunk(fault):
+async def test_a_stream_has_no_chunks_and_ends_with_its_connection(fault):
     stream = _Breaking(fault)
-    async for api in serving(Reply(stream=stream)):
-        assert (await all_of(await connect(api), request("GET", "/it"))).endswith(b"\r\n5\r\nfirst\r\n")
+    async for api in serving(Reply(stream=stream, headers={"Content-Type": "text/plain"})):
+        received = await all_of(await connect(api), request("GET", "/it"))
+        headers = {"Server: volstore", "Date", "Content-Type: text/plain", "X-Accel-Buffering: no", "Connection: close"}
+        assert head_of(received) == ("200 OK", headers)
+        assert received.endswith(b"\r\n\r\nfirst")
         await until(lambda: stream.closed)
