@@ -35,6 +35,9 @@ async def test_the_list_says_why_a_service_would_not_fail_over(cli, url):
         ("stop --wait 1ms v", 1, "hasn't given the volumes up"),
         ("stop --detach v", 0, "is set to stopped"),
         ("stop other", 1, "no service has the volume other"),
+        ("status other", 1, "no service has the volume other"),
+        ("move --detach v b", 0, "is being moved to node b"),
+        ("move v d", 1, "is no standby"),
         ("forget v", 1, "service uninstall"),
     ],
 )
@@ -49,3 +52,9 @@ async def test_the_client_sets_the_state(url):
         (service,) = await client.services()
     assert (service.id, service.desired_state, service.state) == ("v", "stopped", "stopping")
     assert [(standby.node_id, standby.state) for standby in service.standbys] == [("b", "waiting"), ("a", "waiting")]
+
+
+async def test_the_status_shows_the_hosts_and_the_problems(cli, url):
+    shown = (await cli("service", "status", "v", "--address", url)).stdout
+    assert all(words in shown for words in ("= running", "holding", "Problem: the standby", "Notice: ")), shown
+    assert json.loads((await cli("service", "status", "--json", "v", "--address", url)).stdout)["VolumeID"] == "v"

@@ -90,7 +90,7 @@ WAYS = {
 """For each way to the disk: the commands that prepare it, and the command that needs the owner's consent."""
 
 MOUNTS = """
-ClaimVolume ClaimVolumeV1 ClaimVolumeV2 ClaimVolumeV3 JoinQueue JoinQueueWithOthers MoveVolume
+ClaimVolume ClaimVolumeV1 ClaimVolumeV2 ClaimVolumeV3 JoinQueue JoinQueueAsJob JoinQueueWithOthers MoveVolume
 RegisterVolumes RegisterVolumesV1 RegisterVolumesV2 RegisterVolumesV3
 """
 """These commands register or mount a disk, which docs/security.md allows to whoever knows its ID and its secrets."""
@@ -101,7 +101,7 @@ JoinServer LeaveQueue OfferSession OpenSession PauseFailover PutAllocations PutA
 PutAllocationsV2 PutHostVolume PutManagedNode PutNode ReleaseClaim RemoveNode RenewLease ReportAgent ReportAttachments
 ReportAttachmentsV1 ReportCall ReportCheck ReportConditions ReportExpansion ReportFence ReportHostVolume ReportNode
 ReportNodeV1 ReportOutcome ReportOutcomeV1 ReportOutcomeV2 ReportOutcomeV3 ReportOutcomeV4 ReportRefusedUses
-ForgetServiceVolume ReportInventory SetServiceState
+ForgetServiceVolume ReportFindings ReportInventory SetServiceState
 ReportProgress ReportService ReportStanding RestorePiece ReturnTicket SetEligibility SetFailover SetNodeStatus
 UpdateDrain UpdateDrainV1 AskAboutCopy RecallPair ReportChecks ReportCopies ReportNewDisk ReportPool
 """

@@ -14,8 +14,8 @@ from volstore.core.nodes.rows import Drain
 from volstore.core.safety import why_no_failover
 from volstore.core.standbys import automatic
 from volstore.core.standbys.commands import LeaveQueue, MoveVolume
-from volstore.core.standbys.inventories import ReportInventory
-from volstore.core.standbys.rows import Inventory, Standing
+from volstore.core.standbys.inventories import ReportFindings, ReportInventory
+from volstore.core.standbys.rows import Findings, Inventory, Standing
 from volstore.core.standbys.standing import ReportStanding
 from volstore.core.volumes.rows import Topology
 from volstore.protocol import service_events as events
@@ -93,11 +93,9 @@ def test_a_dead_holder_is_followed_by_any_version_and_is_welcome_back():
     machine = updated()
     machine.done(SetNodeStatus("a", "down"))
     assert demand.is_wanted(machine.state, "a")
-    machine = updated()
-    leave(machine, "a")
-    machine.done(LeaveQueue(*KEY, "a", "run"))
     machine = machine.restored()
-    machine.done(SetNodeStatus("a", "down"))
+    machine.done(LeaveQueue(*KEY, "a", "run"))
+    leave(machine, "a")  # The claim ends while the node is down, as it does at the takeover of a replicated volume.
     assert states(machine) == "b:called"
     takes(machine, "b")
     runs(machine, "b", "1")
@@ -106,6 +104,22 @@ def test_a_dead_holder_is_followed_by_any_version_and_is_welcome_back():
     finds(machine, "a", images={"app": "2"})
     fails(machine, "b")
     assert states(machine) == "a:called b:waiting"
+
+
+@pytest.mark.parametrize("cure", ["fence", "update"])
+def test_an_orderly_reboot_of_an_updated_holder_gives_the_earlier_version_no_turn(cure):
+    machine = updated()
+    leave(machine, "a")
+    machine.done(LeaveQueue(*KEY, "a", "run"))
+    machine = machine.restored()
+    machine.done(SetNodeStatus("a", "down"))
+    assert (states(machine), demand.is_wanted(machine.state, "a")) == ("b:waiting", False)
+    assert "volstore node fence -- a" in health(machine)["standbys-blocked"]
+    if cure == "fence":
+        machine.done(FenceNode("a", True))
+    else:
+        finds(machine, "b", images={"app": "2"})
+    assert states(machine) == "b:called"
 
 
 def test_an_update_by_a_move_counts_too():
@@ -230,3 +244,59 @@ def test_only_the_holders_running_containers_say_which_volumes_a_standby_must_mo
     finds(machine, node, used=used)
     finds(machine, "b", mounts={"db": ""})
     assert "wouldn't mount volume v" in machine.state.standbys.get(*KEY, "b").obstacle
+
+
+def checks(machine, node, inventory=None, **findings):
+    machine.done(ReportFindings(*KEY, node, "run", inventory or Inventory(), Findings(**findings)))
+
+
+@pytest.mark.parametrize("would_delete", [True, False])
+@pytest.mark.parametrize("command", [MoveVolume(*KEY, "b"), UpdateDrain("a", Drain())])
+def test_data_beside_the_volume_is_a_problem_and_no_planned_move_deletes_it(command, would_delete):
+    machine = with_inventories("ab")
+    checks(machine, "a", misplaced="a local volume hides /data", would_delete=would_delete)
+    machine = machine.restored()
+    assert "hides /data" in health(machine)["data-misplaced"]
+    assert why_no_failover(machine.state, KEY) == "its data isn't on its volume"
+    if would_delete:
+        assert "would delete data: a local volume hides /data" in machine.do(command).text
+        checks(machine, "a")
+        assert health(machine) == {}
+    machine.done(command)
+
+
+@pytest.mark.parametrize(
+    ("findings", "kinds"),
+    [
+        ({"command": "2"}, ["standby-differs"]),
+        ({"command": "2", "may_differ": True}, ["untried-standby"]),
+        ({"command": "1"}, ["untried-standby"]),
+        ({}, []),
+    ],
+)
+def test_a_standby_is_compared_by_its_whole_command(findings, kinds):
+    machine = with_inventories("ab")
+    checks(machine, "a", command="1", has_served=True)
+    checks(machine, "b", **findings)
+    assert list(health(machine)) == kinds
+
+
+def test_a_standby_is_tried_once_it_has_served_with_its_present_command():
+    machine = with_inventories("ab")
+    checks(machine, "a", command="1", has_served=True)
+    machine.done(MoveVolume(*KEY, "b"))
+    checks(machine, "a", command="1")
+    leave(machine, "a")
+    takes(machine, "b")
+    checks(machine, "b", command="1", has_served=True)
+    assert health(machine.restored()) == {}
+    checks(machine, "b", command="2", has_served=True)
+    checks(machine, "a", command="2")
+    assert "volstore service move -- v " in health(machine)["untried-standby"]
+
+
+def test_the_first_id_of_an_images_content_stays():
+    machine = with_inventories("ab")
+    checks(machine, "a", contents={"one": "a1"})
+    checks(machine, "b", contents={"one": "b1", "two": "b2"})
+    assert machine.restored().state.standbys.service(KEY).contents == {"one": "a1", "two": "b2"}

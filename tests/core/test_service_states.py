@@ -32,7 +32,7 @@ from volstore.core.nodes.commands import SetNodeStatus, UpdateDrain
 from volstore.core.nodes.rows import Drain
 from volstore.core.replicas.cures import fence_frees
 from volstore.core.safety import why_no_failover
-from volstore.core.standbys.commands import JoinQueueWithOthers, LeaveQueue, MoveVolume
+from volstore.core.standbys.commands import JoinQueueAsJob, JoinQueueWithOthers, LeaveQueue, MoveVolume
 from volstore.core.standbys.owner import ForgetServiceVolume, SetServiceState
 from volstore.core.standbys.problems import without_failover
 from volstore.core.store.levels import LEVEL
@@ -228,6 +228,19 @@ def test_a_job_that_has_done_its_work_leaves_the_volumes_as_it_found_them(before
     machine.done(LeaveQueue(*KEY, "a", "run"))
     machine.done(unit("b", job))
     tell(machine, "b", events.ENDED)
+    machine.done(LeaveQueue(*KEY, "b", "run"))
+    assert machine.restored().do(unit("a", "w")).status == (409 if "w" in before else 200)
+    machine.done(unit("a", before))
+
+
+@pytest.mark.parametrize("event", [events.FAILED, None])
+@pytest.mark.parametrize(("before", "job"), [("v", "vw"), ("vw", "vwx"), ("vw", "vw")])
+def test_a_job_that_has_failed_or_was_stopped_leaves_the_volumes_as_it_found_them(before, job, event):
+    machine = with_volumes(before)
+    machine.done(LeaveQueue(*KEY, "a", "run"))
+    machine.done(JoinQueueAsJob(*KEY, "b", "boot", "run", tuple(job[1:])))
+    if event:
+        tell(machine, "b", event)
     machine.done(LeaveQueue(*KEY, "b", "run"))
     assert machine.restored().do(unit("a", "w")).status == (409 if "w" in before else 200)
     machine.done(unit("a", before))

@@ -49,6 +49,7 @@ def host(module_lab):
     host.sh("systemctl daemon-reload")
     for engine in ("docker", "podman"):
         host.engine(engine)
+        host.sh(f"{engine} import -c 'ENV PATH=/bin' -c 'ENV IS=browser' /bb.tar browser")
     install_compose(host)
     return host
 
@@ -216,10 +217,12 @@ def test_a_service_without_a_path_has_containers_too(host, service):
 
 def test_other_users_of_the_volume_and_of_the_host_are_left_alone(host, service):
     service.start(service.container("docker", "--rm"))
-    others = {"by-name": f"--volume-driver volstore -v {service.name}:/data", "monitor": "-v /:/host:ro,rslave"}
+    others = {"by-name": f"--volume-driver volstore -v {service.name}:/data", "monitor": "-v /:/host:rslave"}
     others |= {"copy": "-v /:/host:ro", "neighbour": "-v /srv/shared:/shared", "follower": "-v /srv:/s:rslave"}
     for name, options in others.items():
-        host.sh(f"docker run -d --name {name} --network none {options} bb sleep 600")
+        image = "browser" if name == "by-name" else "bb"
+        host.sh(f"docker run -d --name {name} --network none {options} {image} sleep 600")
+    time.sleep(LOOK_SECONDS)
     try:
         service.kill()
         until(lambda: host.run(f"test -L {service.path}").returncode == 0, "the path is blocked")
@@ -231,18 +234,18 @@ def test_other_users_of_the_volume_and_of_the_host_are_left_alone(host, service)
 
 
 def by_name(host, service, options="", *, engine="docker", in_script=False):
-    """Start a service whose container names its volume, between two unrelated containers of the same image that do so
-    too. Returns a function that lists the service's running containers, and checks that the other two still run."""
+    """Start a service whose container names its volume, between a reader of the same image and a companion, which
+    do so too. Returns a function that lists the service's running containers, and checks that the others still run."""
     host.sh(f"{engine} volume create --driver volstore {service.name}")
     run = f"{engine} run --network none -v {service.name}:/data -l of={service.name}"
     command = f'{run} -l role=service {options} bb sh -c "{WRITER}"'
     host.write("/root/start", f"#!/bin/sh\n{command}\n", "755")
     service.files = service.files.parent
-    host.sh(f"{run} -d -l role=other bb sleep 600")
+    host.sh(f"{run.replace(':/data', ':/data:ro')} -d -l role=other bb sleep 600")
     service.start("/root/start" if in_script else command)
-    host.sh(f"{run} -d -l role=other bb sleep 600")
     holds = f"grep -rh '\"{service.name}\"' /var/lib/volstore/node/holds"
     until(lambda: f'"containers":[["{engine}"' in host.sh(holds), "the node agent knows the service's container")
+    host.sh(f"{run} -d -l role=other browser sleep 600")
 
     def running():
         listed = f"{engine} ps -q -f label=of={service.name} -f label=role="
@@ -269,10 +272,8 @@ def test_a_container_that_names_the_volume_ends_with_its_killed_client(host, ser
     assert service.log() == ["starts", "stops"]
 
 
-def test_a_container_that_names_the_volume_is_in_health_and_ends_with_its_killed_run(host, service):
+def test_a_container_that_names_the_volume_ends_with_its_killed_run(host, service):
     running = by_name(host, service, in_script=True)
-    route = f"/v1/volume/csi/{service.name}/problems?notices=true"
-    until(lambda: "mounted-by-name" in str(host.lab.api("GET", route)), "health names the risk")
     host.sh("systemctl restart volstore-node")
     service.kill()
     until(lambda: not running(), "the container has ended")
@@ -284,10 +285,44 @@ def test_a_script_that_has_detached_an_unseen_container_does_not_start_a_second_
     host.write("/root/start", f'#!/bin/sh\ndocker start $(docker create {options} bb sh -c "{WRITER}")\n', "755")
     service.files = service.files.parent
     service.start("/root/start")
-    until(lambda: host.run(f"systemctl is-active {service.name}").returncode, "the run has ended")
-    host.sh(f"systemctl start {service.name}")
-    service.says("a container still has")
-    assert service.log() == ["starts"]
+    service.is_detached()
+    host.sh(f"systemctl restart {service.name}")
+    until(lambda: service.log().count("starts") == 2, "the service has started again")
+    assert service.log() == ["starts", "stops", "starts"]
+
+
+def test_the_barrier_stops_a_forgotten_copy_of_the_service_and_spares_a_companion(host, service):
+    run = f"docker run -d --network none --restart always -l of={service.name} --volume-driver volstore"
+    service.files = service.files.parent
+    host.sh(f'{run} --name former -v {service.name}:/data bb sh -c "{WRITER}"')
+    host.sh(f"{run} --name browser --stop-timeout 0 -v {service.name}:/data browser sleep 600")
+    service.begin(service.container("docker", "--rm", f"{service.path}:/data"))
+    until(lambda: service.log() == ["starts", "stops", "starts"], "the service has replaced the container")
+    service.says("the container former is in the way")
+
+    # The owner tries something by hand during a maintenance, and forgets that container too.
+    host.sh(f"volstore service maintain {service.name}; docker stop {service.name}")
+    service.says("the command starts when the maintenance ends")
+    host.sh(f'{run} --name trial -v {service.path}:/data browser sh -c "{WRITER}"')
+    host.sh(f"{run} --name watcher --stop-timeout 0 -v {service.path}:/data:ro bb sleep 600")
+    host.sh(f"volstore service start {service.name}")
+    until(lambda: service.log() == ["starts", "stops"] * 3 + ["starts"], "the service has replaced the trial")
+    shown = host.sh(
+        "docker inspect -f '{{.State.Status}}:{{.HostConfig.RestartPolicy.Name}}' former trial browser watcher"
+    )
+    assert shown.split() == ["exited:no", "exited:no", "running:always", "running:always"]
+
+
+def test_a_job_stops_its_own_container_and_no_other_that_names_the_volume(host, service):
+    run = f"docker run --network none --stop-timeout 1 -l of={service.name} --volume-driver volstore"
+    run += f" -v {service.name}:/data"
+    service.files = service.files.parent
+    host.sh(f"{run} -d bb sleep 600")
+    host.write("/root/start", f'#!/bin/sh\n{run} bb sh -c "{WRITER}"\n', "755")
+    host.write(f"/etc/systemd/system/{service.name}.service.d/job.conf", "[Service]\nType=simple\n")
+    service.start("/root/start")
+    host.sh(f"{run} -d bb sleep 600; systemctl stop {service.name}")
+    assert (service.log(), len(host.sh(f"docker ps -qf label=of={service.name}").split())) == (["starts", "stops"], 2)
 
 
 @pytest.mark.parametrize("in_script", [False, True])
@@ -351,20 +386,23 @@ def test_a_container_that_docker_starts_late_does_not_run_beside_that_of_the_nex
         service.kill()
         service.has_left()
         host.sh(f"systemctl start {service.name}")
-        service.says("waits until Docker has stopped")
+        service.says("waits for the engine")
         assert service.is_silent()
     until(lambda: host.journal(service.name).count("running:") >= 2, "the command has started again")
     service.writes()
     until(lambda: len(host.sh(f"docker ps -aqf label=of={service.name}").split()) == 1, "one container is left")
 
 
-def test_companions_keep_their_policy_and_do_not_keep_a_service_down(host, service):
-    service.start(service.container("docker", "--rm"))
+def test_companions_keep_their_policy_and_neither_keep_a_service_down_nor_a_dead_one_running(host, service):
+    service.start(service.container("docker", "--rm --health-cmd 'test ! -e /sick' --health-interval 1s"))
+    host.sh(f"docker exec {service.name} touch /sick")
     idle = f"docker run -d --network none --stop-timeout 0 -l of={service.name}"
-    host.sh(f"{idle} --volume-driver volstore -v {service.name}:/data bb sleep 600")
+    host.sh(f"{idle} --volume-driver volstore -v {service.name}:/data browser sleep 600")
     host.sh(f"{idle} --name reader --restart always -v {service.path}:/data:ro bb sleep 600")
-    time.sleep(LOOK_SECONDS)
-    host.sh(f"docker stop reader; docker stop {service.name}")
+    host.sh(f"{idle} -v {service.path}:/data bb sleep 600")
+    route = f"/v1/volume/csi/{service.name}/problems"
+    until(lambda: f"{service.name} is unhealthy" in str(host.lab.api("GET", route)), "health names the container")
+    host.sh(f"docker stop {service.name}")
     until(lambda: host.run(f"systemctl is-active {service.name}").returncode, "the run has ended")
     assert host.sh("docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' reader") == "always\n"
     service.start(service.container("docker", "--rm"))
@@ -390,7 +428,7 @@ def test_a_restart_of_a_container_that_names_the_volume_does_not_end_the_service
     assert not running()
 
 
-def test_an_earlier_container_of_a_script_is_not_taken_for_that_of_its_last_client(host, service):
+def test_all_containers_of_a_script_end_with_the_service(host, service):
     host.sh(f'docker import -c \'CMD ["sleep", "500"]\' /bb.tar idle; docker volume create -d volstore {service.name}')
     options = f"--network none --stop-timeout 0 -v {service.name}:/data -l of={service.name}"
     other = f'docker start $(docker create {options} idle sh -c "{WRITER}")'
@@ -400,15 +438,14 @@ def test_an_earlier_container_of_a_script_is_not_taken_for_that_of_its_last_clie
     listed = f"docker ps -q -f label=of={service.name}"
     until(lambda: len(host.sh(listed).split()) == 2, "both containers run")
     host.sh(f"systemctl stop {service.name}")
-    assert len(host.sh(listed).split()) == 1
-    service.writes()
+    assert host.sh(listed) == ""
 
 
-def test_a_client_that_found_no_docker_does_not_make_the_service_wait_for_other_containers(host, service):
+def test_a_service_that_found_no_docker_starts_beside_its_companion_once_docker_is_back(host, service):
     running = by_name(host, service)
     host.sh(f"systemctl stop {service.name}; systemctl stop docker.socket docker; systemctl start {service.name}")
-    until(lambda: host.run(f"systemctl is-failed {service.name}").returncode == 0, "the command has failed")
-    host.sh(f"systemctl start docker; systemctl start {service.name}")
+    service.says("docker doesn't run")  # Only Docker can say whether the container that still writes is a companion.
+    host.sh("systemctl start docker")
     until(running, "the service runs again")
 
 
@@ -474,3 +511,10 @@ def test_a_container_is_frozen_after_a_pause_and_killed_after_a_fence(host, serv
     service.has_left()
     until(lambda: not host.sh("docker ps -q"), "Docker has noticed the container's end")
     assert service.log() == ["starts"]
+
+
+def test_a_container_gets_the_whole_stop_timeout(host, service):
+    command = service.container("docker", "-d --rm").replace("echo stops", "sleep 11; echo stops")
+    service.start(command, f"{service.path} --stop-timeout 30s")
+    host.sh(f"systemctl stop {service.name}")
+    assert service.log() == ["starts", "stops"]

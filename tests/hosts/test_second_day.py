@@ -109,7 +109,9 @@ def boot(app, host):
     host.boot()
     plug_into_switch(app.lab, host)
     until(lambda: f"{host.name}:" in app.queue() and "volstore run: " in host.sh("journalctl -b"), "its run is back")
-    assert host.sh("docker events --since 1 --until 0s --filter event=start") == ""
+    started = host.sh("docker events --since 1 --until 0s --filter event=start -f type=container")
+    assert set(re.findall(r"[( ]name=([\w-]+)", started)) <= {"app-worker-1"}  # That container has no volume.
+    until(lambda: not host.sh("docker ps -q"), "the run has stopped the worker")
 
 
 def has_every_order(app):

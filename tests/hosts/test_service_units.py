@@ -62,6 +62,7 @@ def test_a_unit_is_installed_updated_and_removed(lab):
 
     a.sh(install(*WORDS))
     is_given(WORDS)
+    assert {f"PWD={DIRECTORY}", "HOME=/root"} <= set(a.sh(f"cat /proc/{process(a).strip()}/environ").split("\0"))
     b.sh(install(*WORDS))
     first = process(a), process(b)
     for host in (a, b):
@@ -71,7 +72,9 @@ def test_a_unit_is_installed_updated_and_removed(lab):
     assert (process(a), process(b)) == first
 
     assert "former command line" in a.sh(install("second"))
+    b.sh(f"sed -i /^Environment=/d /etc/systemd/system/{UNIT}.service")  # That makes it a unit of 0.5.0.
     b.sh(install("second"))
+    assert "PWD=" not in b.sh(f"systemctl cat {UNIT}")
     assert process(a) == first[0]
     assert process(b) != first[1]
     b.power_cut()
@@ -79,8 +82,12 @@ def test_a_unit_is_installed_updated_and_removed(lab):
     until(lambda: "is on node a" in b.sh(f"systemctl show -P StatusText {UNIT}"), "b waits again")
     assert queue() == ["a:holding", "b:waiting"]
 
-    a.sh("volstore service uninstall db")
+    a.sh("volstore volume move db b")
     is_given(["second"])
+    until(lambda: process(a) not in (first[0], "0\n") and "a:waiting" in queue(), "a takes its new command line up")
+    assert a.sh(f"cat /proc/{process(a).strip()}/cmdline").endswith("second\0")
+
+    a.sh("volstore service uninstall db")
     assert a.sh("find /etc -name 'volstore-run*'; systemctl list-units --all --no-legend 'volstore-run*'") == ""
 
     failed = a.run("volstore service install typo /srv/typo -- true")
@@ -89,3 +96,38 @@ def test_a_unit_is_installed_updated_and_removed(lab):
     a.write(f"/etc/systemd/system/{UNIT}.service", "# mine\n")
     for typed in (install(), "volstore service uninstall db"):
         assert "is left as it is" in a.run(typed).stdout
+
+
+def test_slips_in_a_containers_mounts_are_named_and_lose_no_data(lab):
+    lab.start_server()
+    a, b = hosts = lab.nodes("a", "b")
+    lab.register("db")
+    a.sh("systemctl start docker; docker import -c 'VOLUME /pg/data' /bb.tar pg; docker save pg -o /srv/shared/pg.tar")
+    b.sh("systemctl start docker; docker load -i /srv/shared/pg.tar")
+
+    def installs(host, mount):
+        run = f"docker run --rm --init --network none -v {mount} pg /bin/sleep 600"
+        return host.sh(f"cd /; volstore service install db /srv/db -- {run}")
+
+    def problems():
+        return " ".join(problem["Text"] for problem in lab.api("GET", "/v1/volume/csi/db/problems"))
+
+    assert "no container mounts volume db" in installs(a, "/srv/typo:/pg/data")
+    a.sh("volstore service uninstall db")
+    assert "a local volume hides volume db at /pg/data" in installs(a, "/srv/db:/pg")
+    installs(b, "/srv/db:/pg")
+    until(lambda: "docker cp" in problems(), "health says how to save the data")
+    assert "would delete data" in a.run("volstore volume move db b").stdout
+    for host in reversed(hosts):
+        host.sh("volstore service uninstall db")
+    assert "Its containers mount its volumes" in installs(a, "/srv/db:/pg/data")
+    assert problems() == ""
+
+    assert "its command differs from the holder's" in installs(b, "/srv/typo:/pg/data")
+    assert "its command differs from the holder's" in problems()
+    assert a.run("volstore volume move db b").returncode
+    until(lambda: "doesn't mount volume db" in problems() and a.sh("docker ps -q"), "the service is back on a")
+    assert "Warning" not in installs(b, "/srv/db:/pg/data")
+    assert "untried-standby" in str(lab.api("GET", "/v1/volume/csi/db/problems?notices=true"))
+    a.sh("volstore volume move db b")
+    assert "untried-standby" not in str(lab.api("GET", "/v1/volume/csi/db/problems?notices=true"))

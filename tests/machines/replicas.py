@@ -187,7 +187,9 @@ class Replicas:
         return {copy["NodeName"]: copy for copy in answer["Copies"]}
 
     def problems(self):
-        return "\n".join(problem["Text"] for problem in self.cluster.api("GET", "/v1/operator/health")["Details"])
+        """Most scenarios never give the standby a turn, so that notice is left out."""
+        details = self.cluster.api("GET", "/v1/operator/health")["Details"]
+        return "\n".join(problem["Text"] for problem in details if problem["Kind"] != "untried-standby")
 
     def is_down(self, host):
         return {node["Name"]: node["Status"] for node in self.cluster.api("GET", "/v1/nodes")}[host.name] == "down"

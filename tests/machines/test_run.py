@@ -74,7 +74,7 @@ def test_the_manuals_container_finds_its_data_on_the_second_host(cluster, nodes)
 
 def test_a_host_that_loses_its_storage_is_left_and_an_outage_of_the_storage_stops_nothing(cluster, nodes):
     a, b = nodes
-    line = "volstore run lost1 /srv/lost1 -- sh /srv/lost1/writer {} /srv/lost1"
+    line = "volstore run --may-differ lost1 /srv/lost1 -- sh /srv/lost1/writer {} /srv/lost1"
     service = Service(cluster, "lost1", nodes, lambda guest: line.format(guest.name))
     for guest in nodes:
         cluster.give_fence_device(guest)

@@ -85,6 +85,8 @@ class ThreeHosts:
         self._words = {
             "10GiB": "256MiB",
             _PULLED: IMAGE,
+            "pg_isready": f"{POSTGRESQL}/pg_isready -U postgres",
+            "--health-cmd": "--health-timeout 2m --health-interval 30s --health-cmd",  # Emulated guests are slow.
             "s3:https://s3.example/backups --secrets-file s3.env": f"rest:http://{HUB}:8000/",
             "https://ntfy.sh": f"http://{HUB}:8001",
             " --watch": "",

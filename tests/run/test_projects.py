@@ -6,9 +6,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from volstore.linux.engines import containers
-from volstore.linux.engines.compose import ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL, Project, keep_down
+from volstore.linux.engines.compose import ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL, Project
 from volstore.run import compose, images, plans
+from volstore.run.engines import Engines
+from volstore.run.service import News
 
 
 @pytest.mark.parametrize(
@@ -56,22 +57,11 @@ def test_a_standby_reports_the_version_that_its_own_file_would_start(own, ids, v
     assert images.versions(["r:5000/app:2"], own, ids)["r:5000/app:2"] == version
 
 
-@pytest.mark.parametrize(("daemon", "kept_down"), [(None, ["own"]), ((1, 1), [])])
-def test_only_the_services_records_are_changed_and_only_while_docker_is_down(tmp_path, monkeypatch, daemon, kept_down):
+def test_only_the_services_own_containers_are_members_of_its_project():
     own = {PROJECT_LABEL: "app", SERVICE_LABEL: "web", ONE_OFF_LABEL: "False"}
-    labels = {"own": own, "part": own | {SERVICE_LABEL: "db"}, "project": own | {PROJECT_LABEL: "other"}, "none": None}
+    labels = {"own": own, "part": own | {SERVICE_LABEL: "db"}, "project": own | {PROJECT_LABEL: "other"}, "none": {}}
     labels["image"] = {PROJECT_LABEL: "app", SERVICE_LABEL: "web"}
-    texts = {id: json.dumps({"Config": {"Labels": some}, "HasBeenStartedBefore": True}) for id, some in labels.items()}
-    texts["damaged"] = "{"
-    for id, text in texts.items():
-        (tmp_path / id).mkdir()
-        (tmp_path / id / "config.v2.json").write_text(text)
-    monkeypatch.setattr(containers, "docker_daemon", lambda: daemon)
-
-    keep_down(Project("app", ("web",), records=str(tmp_path)))
-
-    texts |= {id: texts[id].replace("true", "false") for id in kept_down}
-    assert {file.parent.name: file.read_text() for file in tmp_path.glob("*/*")} == texts
+    assert [name for name, some in labels.items() if Project("app", ("web",)).has(some)] == ["own"]
 
 
 @pytest.mark.parametrize(
@@ -112,3 +102,28 @@ def test_a_plan_has_the_mounts_of_volumes_and_the_networks_that_compose_expects(
     assert (plan.images, plan.mounts, plan.networks) == (["pg"], {"pg": "", "pg:/db/x": "v/x"}, ["proxy"])
     part["volumes_from"] = ["other"]
     assert plans.plan_of(Project("app"), config, {"v": "/srv/db"}).mounts == {}
+
+
+@pytest.mark.parametrize(
+    ("difference", "is_same"),
+    [
+        ({"Created": "2026-01-01T01:00:00+01:00", "Config": {"Env": None}}, True),
+        ({"RootFS": {"Layers": ["sha256:2"]}}, False),
+        ({"Config": {"Env": ["VERSION=2"]}}, False),
+        ({"Created": "2026-01-02T00:00:00Z"}, False),
+    ],
+)
+async def test_an_image_with_the_holders_content_is_reported_under_the_holders_id(difference, is_same):
+    async def id_on_host(news, id, **shown):
+        async def ask(engine, *words):
+            image = {"Created": "2026-01-01T00:00:00Z", "RootFS": {"Layers": ["sha256:1"]}, "Config": {"Env": []}}
+            return f"sha256:{id}\n" if "pg" in words else json.dumps([image | shown])
+
+        engines = Engines(SimpleNamespace(command=()), news, None)
+        engines.ask = ask
+        return (await engines.image_ids("docker", ["pg"]))["pg"]
+
+    holder, standby = News(), News()
+    assert await id_on_host(holder, "a" * 64) == "a" * 64
+    standby.contents = {digest: id for id, digest in holder.digests.items()}
+    assert await id_on_host(standby, "b" * 64, **difference) == ("a" if is_same else "b") * 64

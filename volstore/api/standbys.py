@@ -20,13 +20,16 @@ from volstore.api.common.views import View
 from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.other_disks import telling_of_binned_volumes
 from volstore.core.acl.callers import Rights, may_mount
-from volstore.core.standbys.commands import JoinQueue, JoinQueueWithOthers, LeaveQueue, MoveVolume
-from volstore.core.standbys.inventories import ReportInventory, difference
+from volstore.core.standbys.commands import JoinQueue, JoinQueueAsJob, JoinQueueWithOthers, LeaveQueue, MoveVolume
+from volstore.core.standbys.inventories import ReportFindings, ReportInventory, difference, has_other_command
 from volstore.core.standbys.queue import volumes_of
 from volstore.core.standbys.rows import (
     CALLED,
     HOLDING,
     STANDBY,
+    CheckedService,
+    CheckedStandby,
+    Findings,
     Inventory,
     Service,
     Standby,
@@ -173,17 +176,22 @@ def service_work(state: State, row: Standby) -> work.Service | None:
             ways=list(sickness.ways),
         )
     other, inventory = relief(state, service, but=row.node_id), inventory_of(row)
+    findings = work.Findings(**asdict(row.findings)) if isinstance(row, CheckedStandby) else None
     return work.Service(
+        command_differs=has_other_command(state, row),
+        contents=service.contents if isinstance(service, CheckedService) else {},
         failures=recent_failures(state, service, now),
         images=service.images,
-        inventory=None if inventory is None else work.Inventory(**asdict(inventory)),
+        inventory=None if inventory is None else work.Inventory(**asdict(inventory), findings=findings),
         is_blocked=service.blocked_on == row.node_id,
         is_sick=sickness is not None and shown is None,
+        mounted=service.mounted,
         pause_ns=pause_left(state, service, now),
         relief="" if other is None else node_name(state, other.node_id),
         sickness=shown,
         standing=work.Standing(**asdict(standing_of(row))) if state.has(levels.STANDINGS) else None,
         state=service.desired,
+        takes_findings=state.has(levels.FINDINGS),
         takes_inventory=state.has(levels.INVENTORIES),
         was_here=service.last_holder == row.node_id,
     )
@@ -195,6 +203,7 @@ class _Joining(Struct, frozen=True):
     boot_id: str = ""
     run_id: str = ""
     others: tuple[str, ...] = ()
+    is_job: bool = False
 
 
 class _Report(Struct, frozen=True):
@@ -220,6 +229,7 @@ class _Inventory(Inventory, frozen=True, kw_only=True):
     namespace: str = "default"
     volume_id: str = ""
     run_id: str = ""
+    findings: Findings | None = None
 
 
 class _Move(Struct, frozen=True):
@@ -234,6 +244,7 @@ _JOINING = http.Object(
         "BootID": ("boot_id", IDENTIFIER),
         "RunID": ("run_id", IDENTIFIER),
         "OtherVolumeIDs": ("others", http.ListOf(IDENTIFIER)),
+        "IsJob": ("is_job", http.Boolean()),
     },
 )
 _REPORT = http.Object(
@@ -259,6 +270,18 @@ _STANDING = http.Object(
         "IsFailing": ("is_failing", http.Boolean()),
     },
 )
+_FINDINGS = http.Object(
+    Findings,
+    {
+        "Command": ("command", IDENTIFIER),
+        "Contents": ("contents", http.MapOf(IDENTIFIER)),
+        "MayDiffer": ("may_differ", http.Boolean()),
+        "HasServed": ("has_served", http.Boolean()),
+        "IsChecked": ("is_checked", http.Boolean()),
+        "Misplaced": ("misplaced", NAME),
+        "WouldDelete": ("would_delete", http.Boolean()),
+    },
+)
 _INVENTORY = http.Object(
     _Inventory,
     {
@@ -274,6 +297,7 @@ _INVENTORY = http.Object(
         "Doubt": ("doubt", IDENTIFIER),
         "NamedVolume": ("named_volume", IDENTIFIER),
         "State": ("state", IDENTIFIER),
+        "Findings": ("findings", _FINDINGS),
     },
 )
 _MOVE = http.Object(_Move, {"NodeID": ("node_id", IDENTIFIER)})
@@ -282,10 +306,9 @@ _MOVE = http.Object(_Move, {"NodeID": ("node_id", IDENTIFIER)})
 async def _join(call: http.Call) -> http.Reply:
     body = http.read_json(call.body, _JOINING)
     standby = body.namespace, body.volume_id, call.path_id(_MISSING_NODE), body.boot_id, body.run_id
+    with_others = JoinQueueAsJob if body.is_job else JoinQueueWithOthers
     with telling_of_binned_volumes(call, body.namespace, (body.volume_id, *body.others)):
-        done = await http.commit(
-            call, JoinQueueWithOthers(*standby, body.others) if body.others else JoinQueue(*standby)
-        )
+        done = await http.commit(call, with_others(*standby, body.others) if body.others else JoinQueue(*standby))
     return done.reply()
 
 
@@ -308,7 +331,8 @@ async def _report_standing(call: http.Call) -> http.Reply:
 async def _report_inventory(call: http.Call) -> http.Reply:
     body, node_id = http.read_json(call.body, _INVENTORY), call.path_id(_MISSING_NODE)
     inventory = Inventory(**{name: getattr(body, name) for name in Inventory.__struct_fields__})
-    command = ReportInventory(body.namespace, body.volume_id, node_id, body.run_id, inventory)
+    report = body.namespace, body.volume_id, node_id, body.run_id, inventory
+    command = ReportInventory(*report) if body.findings is None else ReportFindings(*report, body.findings)
     return (await http.commit(call, command)).reply()
 
 

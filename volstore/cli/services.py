@@ -7,10 +7,11 @@ from typing import Any
 
 import click
 
+from volstore.cli.attachments.standbys import MOVE_WAIT, move_service, show_standbys
 from volstore.cli.attachments.units import install, uninstall
 from volstore.cli.service_table import COLUMNS
-from volstore.cli_common.arguments import Duration, Group, complete_volume, connected
-from volstore.cli_common.output import Failed, complain, echo, failing
+from volstore.cli_common.arguments import Duration, Group, complete_volume, connected, output_options
+from volstore.cli_common.output import Failed, Form, complain, echo, failing, fields, printable
 from volstore.cli_common.verbs import add_list
 from volstore.client import SyncClient, segment
 from volstore.protocol.service_states import MAINTENANCE, RUNNING, STOPPED
@@ -27,7 +28,7 @@ _WAIT = click.option(
 
 @click.group(cls=Group, commands=[install, uninstall])
 def service() -> None:
-    """Install, list, stop and start services that fail over."""
+    """Install, list, move, stop and start services that fail over."""
 
 
 add_list(
@@ -39,6 +40,43 @@ add_list(
     columns=COLUMNS,
     empty="No services. Make one with volstore service install, on each of its hosts.",
 )
+
+
+@service.command(short_help="Show a service's state, hosts and problems.", examples=["volstore service status app"])
+@_VOLUME
+@output_options
+@connected
+def status(client: SyncClient, volume_id: str, form: Form) -> None:
+    """Show the state, the hosts and the problems of the service that uses VOLUME."""
+    with failing("reading the service"):
+        found = client.get(_path(volume_id))
+        if form.prints(found):
+            return
+        problems = client.get(f"/v1/volume/csi/{segment(found['VolumeID'])}/problems", notices="true")
+    shown = [(name, cell(found)) for name, cell in COLUMNS.items() if name != "Standbys"]
+    more = [("Further volumes", ", ".join(found["OtherVolumeIDs"])), ("Waits for", found.get("WaitsFor"))]
+    fields(shown + [(name, value) for name, value in more if value])
+    show_standbys(client, {"ID": found["VolumeID"], "Namespace": found["Namespace"]})
+    for problem in problems:
+        echo(f"\n{problem.get('Weight', 'problem').capitalize()}: {printable(problem['Text'])}")
+        if cure := problem.get("Cure"):
+            echo(printable(cure))
+
+
+@service.command(short_help="Hand a service over to a standby.", examples=["volstore service move app host-b"])
+@_VOLUME
+@click.argument("node", metavar="NODE")
+@click.option("--detach", is_flag=True, help="Don't wait until the service runs on NODE.")
+@MOVE_WAIT
+@connected
+def move(client: SyncClient, volume_id: str, node: str, detach: bool, wait: float) -> None:
+    """Move the service that uses VOLUME to NODE (name or ID), which must be one of its standbys.
+
+    This waits until the service has started there, and has passed its health check if it has one.
+    """
+    if not volume_id or not node:
+        raise click.UsageError("VOLUME and NODE must not be empty")
+    move_service(client, volume_id, node, detach=detach, wait=wait)
 
 
 @service.command(short_help="Start a stopped service, or end its maintenance.", examples=["volstore service start app"])

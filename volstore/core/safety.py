@@ -12,7 +12,7 @@ from volstore.core.lifecycle.disks.lives import main_name
 from volstore.core.replicas.condition import CURRENT, conditions
 from volstore.core.standbys import inventories, queue
 from volstore.core.standbys.problems import all_volumes, manual_volume
-from volstore.core.standbys.rows import HOLDING
+from volstore.core.standbys.rows import HOLDING, findings_of
 from volstore.core.standbys.states import desired_state
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue
@@ -54,6 +54,8 @@ def why_no_failover(state: State, service: Key) -> str:
         return "it is in maintenance"
     if (manual := manual_volume(state, service)) is not None:
         return f"the failover of volume {manual.id} is manual"
+    if any(findings_of(row).misplaced for row in state.standbys.of_volume(*service)):
+        return "its data isn't on its volume"
     volumes = all_volumes(state, service)
     for volume in volumes:
         if lacks_a_current_copy(state, volume):

@@ -167,6 +167,31 @@ class Standing(Message, frozen=True, kw_only=True):
 
 MOST_IMAGES, MOST_LEFT_BEHIND, LONGEST_ITEM = 64, 16, 250
 """The limits of an `Inventory`. Each of its texts is printable, and has at most LONGEST_ITEM bytes."""
+LONGEST_FINDING = 600
+OTHER_COMMAND = (
+    "its command differs from the holder's; install the same command on both hosts, and move the service if the "
+    "holder's is the outdated one. If the difference is meant, add --may-differ to the standby's install"
+)
+
+
+class Findings(Message, frozen=True, kw_only=True):
+    """The part of an inventory that needs feature level 13.
+
+    - `is_checked` says that the run has looked at the mounts of this turn's containers.
+    - `misplaced` says which data of those containers isn't on the volumes and how to save it, or is empty.
+      `would_delete` says that the engine deletes that data when the container stops.
+    - `command` is a digest of a service's command, and is empty for a job. `may_differ` says that the owner has given
+      this host another command on purpose. `has_served` says that the command has worked in this turn.
+    - `contents` maps a digest of each used image's content to the ID in `used`.
+    """
+
+    command: str = ""
+    contents: dict[str, str] = {}
+    has_served: bool = False
+    is_checked: bool = False
+    may_differ: bool = False
+    misplaced: str = ""
+    would_delete: bool = False
 
 
 class Inventory(Message, frozen=True, kw_only=True):
@@ -179,17 +204,19 @@ class Inventory(Message, frozen=True, kw_only=True):
       those in `Service.images`, and any others that this host's command is known to start.
     - `left_behind` names the writable volumes and folders of the containers that wouldn't move with the service.
     - `mounts` maps places in a Compose project, such as "web:/data", to a volume or a directory in it, such as
-      "app/files". Between turns these come from the Compose file, and each of Compose's services is also mapped to "",
-      so that `mounts` is empty only if nothing is known.
+      "app/files". A `docker run` has places such as ":/data". Between turns these come from the Compose file,
+      and each of Compose's services is also mapped to "", so that `mounts` is empty only if nothing is known.
     - `volumes` names the volumes that the containers get from Docker's driver, and that the run doesn't mount itself.
     - `doubt` says why this host probably couldn't serve, or is empty. Unlike an obstacle, a doubt costs no turn.
-    - `crashing` says which container keeps crashing, or is empty.
-    - `named_volume` is a volume of the service that its `docker run` or `podman run` mounts by name, or is empty.
+    - `crashing` says which container keeps crashing, has ended or is unhealthy, or is empty.
+    - `named_volume` is a volume of the service that its `docker run` or `podman run` mounts by name, or is empty. Only
+      a run of 0.5.0 reports it.
     - `state` is the state of the service that the run has last heard, and obeys.
     """
 
     crashing: str = ""
     doubt: str = ""
+    findings: Findings | None = None
     images: dict[str, str] = {}
     left_behind: tuple[str, ...] = ()
     mounts: dict[str, str] = {}
@@ -206,21 +233,29 @@ class Service(Message, frozen=True, kw_only=True):
     - `pause_ns` is how long the service must still wait after its `failures`.
     - `was_here` says that this node was the last holder.
     - `is_sick`, `is_blocked` and `standing` say what this node has reported. Older servers take no `standing`.
-    - `inventory` is what this node's run has reported, or None. Older servers don't set `takes_inventory`.
+    - `inventory` is what this node's run has reported, or None. Older servers don't set `takes_inventory`, or
+      not `takes_findings`.
     - `state` is what the owner has set (service_states.py).
-    - `images` is the last `Inventory.used` of a holder.
+    - `images` is the last `Inventory.used` of a holder, and `mounted` are the volumes that its containers had.
+    - `command_differs` says that this node's command isn't the holder's.
+    - `contents` has the `Findings.contents` of the holders so far. Each host reports an image under the ID found here,
+      because Docker's two image stores give one image different IDs.
     """
 
+    command_differs: bool = False
+    contents: dict[str, str] = {}
     failures: int = 0
     images: dict[str, str] = {}
     inventory: Inventory | None = None
     is_blocked: bool = False
     is_sick: bool = False
+    mounted: tuple[str, ...] = ()
     pause_ns: int = 0
     relief: str = ""
     sickness: Sickness | None = None
     standing: Standing | None = None
     state: str = RUNNING
+    takes_findings: bool = False
     takes_inventory: bool = False
     was_here: bool = False
 

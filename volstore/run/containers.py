@@ -1,8 +1,8 @@
 """The containers that an engine runs for a service: those of its Compose project, and those that use its paths.
 
 They belong to the service although they aren't in its cgroup, so the turn stops, kills and freezes them together with
-the command. They may also outlast the command, as with `docker compose up -d`. The service then runs until they have
-ended.
+the command. They may also outlast the command, as with `docker compose up -d`. The service then runs until its own
+containers have ended: those of its project, or else those that came with the command. A helper keeps nothing alive.
 """
 
 from __future__ import annotations
@@ -32,7 +32,6 @@ FRESH_SECONDS = 60.0
 """A script is taken to have started a container if it ends within so many seconds of that container's start."""
 _LOOK_SECONDS = 0.25
 _LONGEST_PAUSE = 30.0
-_NEWEST = 16
 
 
 def ticks(seconds_ago: float = 0) -> int:
@@ -41,24 +40,7 @@ def ticks(seconds_ago: float = 0) -> int:
 
 
 def places_of(service: Service, directories: Mapping[str, str]) -> list[Place]:
-    """Return the places of the service's volumes, which are mounted at these directories now.
-
-    A volume without a path is in the node agent's own directory, which containers that name the volume get too. Those
-    can't be told from the service's, so such a place counts only if the command is known to start containers.
-    """
-    return [place for place in _places(service, directories) if service.has_containers or not place.is_shared]
-
-
-def fresh_writers(service: Service, directories: Mapping[str, str], since: int) -> list[Running]:
-    """Return the containers that can write to one of the service's volumes, and have started both lately and after
-    the tick `since`."""
-    since = max(since, ticks(FRESH_SECONDS))
-    fresh = [each for each in containers.every() if each.began >= since]
-    places = _places(service, directories) if fresh else []
-    return [each for each in fresh if any(containers.can_write(place, each) for place in places)]
-
-
-def _places(service: Service, directories: Mapping[str, str]) -> list[Place]:
+    """Return the places of the service's volumes, which are mounted at these directories now."""
     table, now = mountinfo.read(), ticks()
     places = []
     for volume, directory in directories.items():
@@ -87,7 +69,11 @@ def send(command: Child, number: int) -> None:
 
 
 class ServiceContainers:
-    """The containers of one turn. Those in the turn's `cgroup` are left out, because they are part of the command."""
+    """The containers of one turn. Those in the turn's `cgroup` are left out, because they are part of the command.
+
+    A volume without a path is in the node agent's own directory, which containers that name the volume get too. So such
+    a place makes a container the service's only if containers `are_expected` of the command.
+    """
 
     def __init__(
         self,
@@ -95,9 +81,12 @@ class ServiceContainers:
         cgroup: Path | None,
         run: containers.Run,
         project: Callable[[], Project | None] = lambda: None,
+        *,
+        are_expected: bool = True,
     ) -> None:
         self._project = project
-        self.places = places
+        self._every_place, self._are_expected = places, are_expected
+        self.places = [place for place in places if are_expected or not place.is_shared]
         self._cgroup = cgroup
         self._run = run
         self._clock = asyncio.get_running_loop().time
@@ -109,22 +98,41 @@ class ServiceContainers:
         self.were_seen = False
         self.labelled: set[Container] = set()
         """The containers that the engine has named as the project's. Only for root and Docker is that not needed."""
-        self.of_clients: list[Container] = []
-        """The containers that the command has started on a volume's name (clients.py), oldest first."""
+        self.labelled_at = 0
+        """The tick at which the engine was asked for those."""
+        self._began = self._first_seen = ticks()
+        self._first: Running | None = None
+        """The command's first container that writes, which was last seen to run at the tick `_first_seen`."""
+        self._own: set[Container] = set()
+        self.named: set[Container] = set()
+        """The service's containers that don't use its path, as barrier.py has found them."""
 
     def all(self) -> list[Running]:
         """Return the running containers, with those in the turn's cgroup."""
-        return compose.running(self._project(), *self.places, known=self.labelled.union(self.of_clients))
+        return compose.running(self._project(), *self.places, known=self.labelled.union(self.named))
 
-    def is_in_path(self, source: str) -> bool:
-        """Return whether the source of a container's mount is one of the service's own paths, or lies in one."""
-        return any(Path(source).is_relative_to(place.directory) for place in self.places if not place.is_shared)
+    def writable_points(self, each: Running) -> set[str]:
+        return {mount.point for mount in containers.mounts_of(each, self._every_place) if not mount.read_only}
 
-    def present_of_clients(self) -> list[Container]:
-        """Return the clients' containers that run, or are so new that they may be about to start. A script may start
-        thousands of short-lived containers in one turn."""
-        older, newest = self.of_clients[:-_NEWEST], self.of_clients[-_NEWEST:]
-        return [each.container for each in (containers.every() if older else ()) if each.container in older] + newest
+    def directories_in(self, each: Running) -> dict[str, str]:
+        """Return for each of a container's mounts of a volume the directory at which the host has that volume."""
+        return {
+            one.point: place.directory for place in self._every_place for one in containers.mounts_of(each, [place])
+        }
+
+    def other_writers(self) -> list[Running]:
+        """Return the containers that can write a volume, and aren't known to be the service's."""
+        found = [each for each in containers.every() if self.writable_points(each)]
+        own = {each.container for each in self.all()} if found else set()
+        return [each for each in found if each.container not in own]
+
+    def only_reads(self, each: Running) -> bool:
+        """A container that was started on the bare directory is no reader, because it doesn't have the volume."""
+        return {mount.read_only for mount in containers.mounts_of(each, self._every_place)} == {True}
+
+    def in_the_way(self) -> list[Running]:
+        """Return the containers that must be stopped before the command starts."""
+        return [each for each in self.find() if not self.only_reads(each)]
 
     def find(self) -> list[Running]:
         found = [each for each in self.all() if not each.is_in(self._cgroup)]
@@ -144,16 +152,48 @@ class ServiceContainers:
             pause = min(pause * 1.25, _LONGEST_PAUSE)
         await found()
 
-    async def outlast(self, status: int, *, are_expected: bool) -> bool:
+    def note_start(self) -> None:
+        self._first, self._first_seen = None, ticks()
+
+    async def follow_first(self) -> None:
+        """Follow the command's first container until the task is cancelled. A script may start another once that has
+        ended, as after a migration. A container that starts beside it is taken for a helper."""
+        pause = _LOOK_SECONDS
+        while True:
+            await asyncio.sleep(pause)
+            if self._first is None or not self._first.lives:
+                new = [each for each in self.all() if each.began >= self._first_seen and not self.only_reads(each)]
+                self._first = min(new, key=lambda each: each.began, default=self._first)
+            if self._first is not None and self._first.lives:
+                self._first_seen, pause = ticks(), _LOOK_SECONDS
+            else:
+                pause = min(pause * 1.1, _LONGEST_PAUSE)
+
+    def note_end(self, status: int) -> None:
+        """Decide by which containers the service lives, now that its command has ended with this status."""
+        first = self._first
+        since = self._began if first is None or (status == 0 and first.lives) else self._first_seen
+        new = [each for each in self.find() if each.began >= since]
+        writers = [each for each in new if not self.only_reads(each)]
+        self._own = {each.container for each in ([first, *writers] if first else writers or new)}
+
+    def alive(self) -> list[Running]:
+        """Return the service's own running containers. One that the engine hasn't been asked about may be a member of
+        the project."""
+        if self._project() is None:
+            return [each for each in self.find() if each.container in self._own]
+        return [each for each in self.find() if each.container in self.labelled or each.began >= self.labelled_at]
+
+    async def outlast(self, status: int) -> bool:
         """Return whether the service goes on in its containers, although its command has ended with this status.
 
         It does if the command has started them and succeeded, or has lost its connection to a daemon that restarts with
-        live-restore. Unless containers `are_expected` of the command, an old container proves nothing: it may be a mere
+        live-restore. Unless containers are expected of the command, an old container proves nothing: it may be a mere
         companion, such as a backup's, of a program that has just ended.
         """
-        if status < 0 or not (found := self.find()):
+        if status < 0 or not (found := self.alive()):
             return False
-        if status == 0 and (are_expected or any(each.began >= ticks(FRESH_SECONDS) for each in found)):
+        if status == 0 and (self._are_expected or any(each.began >= ticks(FRESH_SECONDS) for each in found)):
             return True
         deadline = self._clock() + DAEMON_SECONDS
         while containers.docker_daemon() == self._daemon:
@@ -163,18 +203,18 @@ class ServiceContainers:
         return True
 
     async def until_ended(self, is_being_changed: Callable[[], bool]) -> None:
-        """Wait until no container runs, and the owner isn't about to bring any back."""
+        """Wait until none of the service's own containers runs, and the owner isn't about to bring any back."""
         found: list[Running] = []
         seen_at = self._clock()
         while self._clock() - seen_at < RESTART_SECONDS:
-            if any(each.lives for each in found) or (found := self.find()) or is_being_changed():
+            if any(each.lives for each in found) or (found := self.alive()) or is_being_changed():
                 seen_at = self._clock()
             await asyncio.sleep(_LOOK_SECONDS)
 
-    async def stop(self, found: list[Running], seconds: float) -> None:
+    async def stop(self, found: list[Running], seconds: float, *options: str) -> None:
         """Stop containers in order, each with its own stop signal and time-out. Without its engine, a container gets
         SIGTERM."""
-        left = await containers.ask_to_stop(found, self._run, seconds)
+        left = await containers.ask_to_stop(found, self._run, seconds, *options)
         for container in left:
             with contextlib.suppress(PermissionError):  # The node agent kills the container when the hold ends.
                 container.terminate()
@@ -182,15 +222,10 @@ class ServiceContainers:
         while any(each.lives for each in left) and self._clock() < deadline:  # noqa: ASYNC110
             await asyncio.sleep(_LOOK_SECONDS / 5)
 
-    async def kill(self) -> bool:
-        """Kill all containers. Returns whether none was left to kill.
-
-        Only root waits for containers to die. Another user may lack the right to kill them, which must not make the
-        host count as stuck. The node agent kills them when the hold ends.
-        """
-        found = self.find()
-        await containers.kill(found, self._run)
-        return not found or os.geteuid() != 0
+    async def kill(self, found: list[Running] | None = None) -> bool:
+        """Kill these containers, or else all. Returns whether there were any."""
+        await containers.kill(found := self.find() if found is None else found, self._run)
+        return bool(found)
 
     def freeze(self) -> None:
         for running in self.find():

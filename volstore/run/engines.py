@@ -1,17 +1,18 @@
 """Asks Docker, podman and Compose about the service's containers and images, as the service's user.
 
-Nothing that guards a volume depends on these answers, because an engine may be down or hang. Each question raises
-OSError then.
+An engine may be down or hang, and each question raises OSError then.
 """
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
 import re
 import shutil
 from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from volstore.linux.engines import containers
@@ -19,7 +20,7 @@ from volstore.linux.engines.compose import ONE_OFF_LABEL, PROJECT_LABEL, Project
 from volstore.linux.engines.containers import DOCKER, PODMAN, Container
 from volstore.linux.process.workload import Children
 from volstore.run.plans import Plan, plan_of
-from volstore.run.service import Service
+from volstore.run.service import News, Service
 
 ASK_SECONDS = 20.0
 GRACE_SECONDS = 10.0
@@ -28,7 +29,8 @@ GRACE_SECONDS = 10.0
 
 class Facts(NamedTuple):
     """What an engine says about a container. `image` is the name by which the container asked for the image `image_id`.
-    `created` and `started` are dates. `restarts` counts what its restart policy has done since somebody started it."""
+    `created` and `started` are dates. `restarts` counts what its restart policy has done since somebody started it.
+    `is_removed` says that the engine removes the container when it stops."""
 
     container: Container
     name: str
@@ -37,19 +39,29 @@ class Facts(NamedTuple):
     image_id: str
     status: str
     exit_code: int
+    is_unhealthy: bool
     created: float
     started: float
     restarts: int
     policy: str
+    is_removed: bool
     grace_seconds: float
+    has_own_grace: bool
     mounts: Sequence[Mapping[str, Any]]
     hostname_file: str
-    arguments: Sequence[str] = ()
+    arguments: Sequence[str]
 
     @property
     def is_one_off(self) -> bool:
         """Whether `docker compose run` has made the container."""
         return self.labels.get(ONE_OFF_LABEL) == "True"
+
+    def writes_path(self, paths: Mapping[str, str]) -> bool:
+        sources = [Path(mount.get("Source", "")) for mount in self.mounts if mount.get("RW")]
+        return any(source.is_relative_to(path) for source in sources for path in paths.values() if path)
+
+    def writes_name(self, volumes: Collection[str]) -> bool:
+        return any(one.get("RW") and one.get("Driver") == "volstore" and one["Name"] in volumes for one in self.mounts)
 
 
 def _facts(engine: str, shown: dict[str, Any]) -> Facts:
@@ -62,11 +74,14 @@ def _facts(engine: str, shown: dict[str, Any]) -> Facts:
         image_id=shown["Image"].removeprefix("sha256:"),
         status=state["Status"],
         exit_code=state["ExitCode"],
+        is_unhealthy=(state.get("Health") or state.get("Healthcheck") or {}).get("Status") == "unhealthy",
         created=datetime.fromisoformat(shown["Created"]).timestamp(),
         started=datetime.fromisoformat(state["StartedAt"]).timestamp(),
         restarts=shown.get("RestartCount", 0),
         policy=(shown["HostConfig"].get("RestartPolicy") or {}).get("Name", ""),
+        is_removed=bool(shown["HostConfig"].get("AutoRemove")),
         grace_seconds=max(0, config.get("StopTimeout") or GRACE_SECONDS),
+        has_own_grace=config.get("StopTimeout") not in (None, GRACE_SECONDS),
         mounts=shown.get("Mounts") or (),
         hostname_file=shown.get("HostnamePath", ""),
         arguments=config.get("Cmd") or [],
@@ -82,8 +97,8 @@ def _json_in(text: str) -> Any:
 class Engines:
     """`own` is the engine that the command line names, or "" if it names none."""
 
-    def __init__(self, service: Service, children: Children) -> None:
-        self._service, self._children = service, children
+    def __init__(self, service: Service, news: News, children: Children) -> None:
+        self._service, self._news, self._children = service, news, children
         named = re.search(r"(?:^|[\s/;&(])(docker|podman)(?:-compose)?\s", " ".join(service.command))
         self.own = named[1] if named else ""
 
@@ -114,6 +129,7 @@ class Engines:
                 found += [_facts(engine, shown) for shown in _json_in(text)]
             except (ValueError, LookupError, TypeError) as error:
                 raise OSError(f"the output of {engine} inspect can't be read: {error!r}") from None
+        found = [each._replace(image_id=await self._common_id(each.container.engine, each.image_id)) for each in found]
         return sorted(found, key=lambda each: each.created)
 
     async def listed(self, engine: str, *options: str) -> list[Container]:
@@ -136,15 +152,22 @@ class Engines:
             await self.ask(engine, "version")  # If the engine answers, one of the images is missing.
             singles = [await self.image_ids(engine, [name]) for name in names if len(names) > 1]
             return {name: id for single in singles for name, id in single.items()}
-        return dict(zip(names, re.findall(r"^(?:sha256:)?([0-9a-f]{64})$", text, re.MULTILINE), strict=False))
+        ids = re.findall(r"^(?:sha256:)?([0-9a-f]{64})$", text, re.MULTILINE)
+        return {name: await self._common_id(engine, id) for name, id in zip(names, ids, strict=False)}
 
-    async def default_arguments(self, engine: str, image_id: str) -> list[str]:
-        """Return the arguments that a container of an image gets if its command line has none."""
-        text = await self.ask(engine, "image", "inspect", image_id)
-        try:
-            return list((_json_in(text)[0].get("Config") or {}).get("Cmd") or ())
-        except (ValueError, LookupError, TypeError) as error:
-            raise OSError(f"the output of {engine} image inspect can't be read: {error!r}") from None
+    async def _common_id(self, engine: str, id: str) -> str:
+        """Return the ID under which all hosts report an image. One of Docker's image stores names an image by its
+        manifest, and the other by its configuration, but both show the same content."""
+        news = self._news
+        if id not in news.digests:
+            try:
+                shown = _json_in(await self.ask(engine, "image", "inspect", id))[0]
+                settings = [(shown.get("Config") or {}).get(key) or [] for key in ("Env", "Entrypoint", "Cmd")]
+                content = [shown["RootFS"]["Layers"], datetime.fromisoformat(shown["Created"]).timestamp(), settings]
+            except (OSError, ValueError, LookupError, TypeError):  # A container's image may have been deleted.
+                return id
+            news.digests[id] = hashlib.sha256(json.dumps(content).encode()).hexdigest()[:32]
+        return news.contents.get(news.digests[id], id)
 
     async def read_project(self) -> Plan:
         """Return what the command would start. Only Compose 2 can tell."""

@@ -39,6 +39,11 @@ def repository(name: str) -> str:
     return re.sub(r"^(localhost|docker\.io(/library)?)/|(:[^/@]*)?(@.*)?$", "", name)
 
 
+def bare_name(name: str) -> str:
+    """Leave out the registry too, so that an image from a mirror has the same name."""
+    return repository(name.removeprefix("sha256:")).rpartition("/")[2]
+
+
 def versions(of_holder: Collection[str], own: Collection[str], ids: Mapping[str, str]) -> dict[str, str]:
     """Return for each image's name the version that this host would start, or "" if it lacks the image. `own` are the
     names in this host's Compose file or command, and `ids` has the images that are here.

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import shutil
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from pathlib import Path
 
 from volstore.cli_common.output import complain
@@ -29,8 +29,7 @@ def _last_line(error: OSError) -> str:
 class Readiness:
     def __init__(self, service: Service, news: News, engines: Engines) -> None:
         self._service, self._news, self._engines = service, news, engines
-        self._own: Sequence[str] = images.named_in(service.command)
-        """The names of the images in this host's command or Compose file."""
+        news.own_images = images.named_in(service.command)
         self.has_read = service.compose is None
         """Whether this run has tried to read its Compose file."""
         self._places = list(filter(None, service.paths.values()))
@@ -55,7 +54,7 @@ class Readiness:
         news.wake()
         is_there = news.has_turn or self._has_program_on_volume or shutil.which(program)
         news.lack = "" if is_there else f"its host has no program {program}"
-        own = [] if news.has_turn else self._own
+        own = [] if news.has_turn else news.own_images
         try:
             news.images = images.versions(wanted, own, await self._image_ids([*dict.fromkeys([*wanted, *own])]))
         except OSError as error:
@@ -77,11 +76,12 @@ class Readiness:
         try:
             plan = await self._engines.read_project()
         except OSError as error:
-            self._own, self._news.planned_mounts = [], {}
+            self._news.own_images, self._news.planned_mounts = [], {}
             is_expected = self._service.on_start or any(path in str(error) for path in (*self._places, "/nonexistent"))
             return "" if is_expected else f"its Compose file can't be read: {_last_line(error)}"
         # The hook may write the Compose file, or make its networks.
-        self._own, self._news.planned_mounts = plan.images, {} if self._service.on_start else dict(plan.mounts)
+        self._news.own_images = plan.images
+        self._news.planned_mounts = {} if self._service.on_start else dict(plan.mounts)
         if not self._news.has_turn:
             self._news.note_project(plan.project)
         for network in () if self._service.on_start else plan.networks:

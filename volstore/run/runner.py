@@ -21,13 +21,15 @@ from volstore.linux.process.workload import Children
 from volstore.protocol.control_socket import Line
 from volstore.protocol.service_events import FAILED
 from volstore.run.agent import Agent
+from volstore.run.barrier import Barrier
 from volstore.run.containers import send
+from volstore.run.decisions import End
 from volstore.run.engines import Engines
 from volstore.run.network import Network
 from volstore.run.readiness import Readiness
 from volstore.run.service import NOT_STARTED, News, Service
 from volstore.run.standing import Standing
-from volstore.run.turn import STUCK_SECONDS, UNKILLABLE_SECONDS, End, Turn
+from volstore.run.turn import STUCK_SECONDS, UNKILLABLE_SECONDS, Turn
 
 MOUNT_SECONDS = 300.0
 """The run gives up if a volume isn't mounted within so many seconds."""
@@ -49,14 +51,23 @@ _ENDING = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)
 _PASSED = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2, signal.SIGWINCH)
 
 
+def _content_of(file: Path | None) -> bytes:
+    try:
+        return file.read_bytes() if file else b""
+    except OSError:
+        return b""
+
+
 class Runner:
-    def __init__(self, socket_path: Path, service: Service) -> None:
-        self._service = service
+    def __init__(self, socket_path: Path, service: Service, unit_file: Path | None = None) -> None:
+        """If `unit_file` changes, the run exits at the end of its turn, and systemd starts the new command line."""
+        self._service, self._unit_file, self._unit = service, unit_file, _content_of(unit_file)
         self._agent = Agent(socket_path, {"Kind": "run", "Volume": service.volume, "Namespace": service.namespace})
         self._news = News()
         self._standing = Standing(service, self._news, self._agent)
         self._children = Children()
-        self._engines = Engines(service, self._children)
+        self._engines = Engines(service, self._news, self._children)
+        self._barrier = Barrier(service, self._news, self._children)
         self._readiness = Readiness(service, self._news, self._engines)
         self._waits = f"standby: {service.volume}"
         """The node agent's latest description of this run's place in the queue."""
@@ -96,7 +107,7 @@ class Runner:
             queued = await stack.enter_async_context(news.beside(self._stand_by()))
             tasks = queued, links, looking
             while True:
-                async with news.beside(self._readiness.keep_project_down()):
+                async with news.beside(self._readiness.keep_project_down()), news.beside(self._disarm()):
                     await news.until(lambda: news.has_turn or news.ending or any(task.done() for task in tasks))
                 if news.ending is not None:
                     return 0 if news.ending == signal.SIGTERM else -news.ending
@@ -107,11 +118,20 @@ class Runner:
                 end = await self._take_turn()
                 if end.status is not None:
                     return end.status
+                if _content_of(self._unit_file) != self._unit:
+                    news.say("its unit has changed, and starts again")
+                    return 0
                 if end.event:
                     await news.until(lambda: news.ending, _FAILED_SECONDS)
                 self._is_busy = False
                 if not news.has_turn:
                     news.say(self._waits)
+
+    async def _disarm(self) -> None:
+        """The node agent starts a refused container again once its volume is free, if the container has a restart
+        policy. That could be the service's own from before a power cut. A failure here is left to the barrier."""
+        await self._news.until(lambda: self._news.is_queued and self._news.is_service)
+        await self._barrier.disarm()
 
     async def _stand_by(self) -> None:
         """Keep this run in the volume's queue until cancelled, and copy what the node agent says into the news. Raises
@@ -119,7 +139,8 @@ class Runner:
         service, news = self._service, self._news
         (_, path), *others = service.paths.items()
         asked = {**service.first_use, "Path": path, "Others": dict(others), "HasCgroup": self._cgroup is not None}
-        asked["HasContainers"] = service.has_containers
+        asked["HasContainers"], asked["IsService"] = service.has_containers, news.is_service
+        asked["NamesEngine"] = bool(self._barrier.engines_named)
 
         def request() -> Line:
             return {**asked, "Turn": news.turn, "InTurn": self._in_turn, **self._standing.fields()}
@@ -130,9 +151,10 @@ class Runner:
                 news.agent_takes_reports, news.agent_takes_standing = "Turn" in line, "TakesStanding" in line
                 if not news.agent_takes_reports and (others or service.addresses):
                     raise Failed("Error: --volume and --address need a node agent of 0.3.0 or later: restart it")
-                news.frozen = line.get("Frozen", {})
+                news.frozen, news.is_service = line.get("Frozen", {}), line.get("IsService", news.is_service)
                 news.is_queued, news.state = True, line.get("State", news.state)
                 news.holders_images = line.get("Images", news.holders_images)
+                news.mounted, news.contents = line.get("Mounted", news.mounted), line.get("Contents", news.contents)
                 if line.get("Turn", news.turn) != news.turn:
                     continue  # This line is about an earlier turn, which has ended.
                 news.has_turn, news.relief = line["Kind"] == "turn", line.get("Relief")
@@ -161,6 +183,7 @@ class Runner:
                         cgroup=cgroup,
                         network=self._network,
                         engines=self._engines,
+                        barrier=self._barrier,
                     )
                     await stack.enter_async_context(self._turn.watched())
                     end = await self._turn.serve()
@@ -224,7 +247,7 @@ class Runner:
         news, turn = self._news, self._turn
         self._in_turn, news.unready = False, NOT_STARTED
         inventory = self._standing.inventory()
-        news.used, news.left_behind, news.crashing, news.named_volume = {}, [], "", ""
+        news.used, news.left_behind, news.crashing, news.verdict = {}, [], "", None
         news.wake()
 
         def is_sick() -> bool:

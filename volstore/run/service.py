@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import os
 import re
 import signal
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from volstore.cli_common.output import complain
 from volstore.linux import systemd
@@ -25,6 +26,9 @@ from volstore.protocol.service_states import MAINTENANCE, RUNNING
 from volstore.run.checks import Health
 from volstore.run.compose import ComposeCommand, parse
 from volstore.run.standstills import Standstills
+
+if TYPE_CHECKING:
+    from volstore.run.placement import Verdict
 
 T = TypeVar("T")
 _STARTS_CONTAINERS = re.compile(r"(?:^|[;&|(\n])\s*(?:exec\s+)?(?:\S*/)?(?:docker|(?:docker|podman)[-\s]compose)\s")
@@ -54,6 +58,12 @@ class Service:
     on_start: str
     on_stop: str
     is_stop_time_given: bool = False
+    may_differ: bool = False
+
+    def digest(self) -> str:
+        """Return a digest of the command. It is slow and salted, because the command may contain a password."""
+        salt, words = os.fsencode(f"{self.namespace}/{self.volume}"), os.fsencode("\0".join(self.command))
+        return hashlib.scrypt(words, salt=salt, n=1 << 14, r=8, p=1, dklen=16).hex()
 
     @property
     def volume(self) -> str:
@@ -91,6 +101,9 @@ class News:
         self.has_turn = False
         self.is_queued = False
         """Whether the servers have given this run a place in the queue."""
+        self.is_service = systemd.SOCKET_VARIABLE in os.environ
+        """Whether the run's unit has Type=notify, or the node agent has found that systemd restarts the unit. Any other
+        run is a one-off job."""
         self.state = RUNNING
         """The state that the owner has given the service. It stays as it is while nobody answers."""
         self.adopt: dict[str, str] = {}
@@ -117,19 +130,30 @@ class News:
         """Why this host couldn't serve even if it had the volume, or "". The queue passes such a host over."""
         self.lack = ""
         """An obstacle that counts only between turns: the program that has vanished from this host."""
+        self.unfit = ""
+        """An obstacle that lasts as long as this run: its container has lacked one of the volumes in `mounted`."""
+        self.mounted: Sequence[str] = ()
+        """The volumes that the last holder's containers had."""
         self.project: Project | None = None
         self.holders_images: dict[str, str] = {}
         """The images that the last holder has used, each with its ID."""
+        self.contents: dict[str, str] = {}
+        """For the digest of an image's content, the ID under which all hosts report that image."""
+        self.digests: dict[str, str] = {}
+        """The digests of the contents of the images that this run has seen, by their IDs."""
+        self.own_images: Sequence[str] = ()
+        """The names of the images in this host's command or Compose file."""
         self.planned_mounts: dict[str, str] = {}
         """What this host's Compose file would mount. It is reported between turns, in place of `mounts`."""
-        # The next seven fields are those of the run's `Inventory` (protocol/work.py).
+        # The next six fields are those of the run's `Inventory` (protocol/work.py).
         self.mounts: dict[str, str] = {}
         self.images: dict[str, str] = {}
         self.used: dict[str, str] = {}
         self.left_behind: list[str] = []
         self.crashing = ""
         self.doubt = ""
-        self.named_volume = ""
+        self.verdict: Verdict | None = None
+        """Where this turn's containers have their data, once that is known."""
         self.ending: signal.Signals | None = None
         """The signal that has asked the run to end. SIGTERM replaces any other signal that came before it."""
         self.standstills = Standstills(self.wake)

@@ -6,16 +6,19 @@ queue, which is repeated whenever the node agent restarts.
 
 from __future__ import annotations
 
+import functools
+
 from volstore.protocol.control_socket import Line
 from volstore.run.agent import Agent
 from volstore.run.checks import NOT_PASSED
+from volstore.run.placement import Verdict
 from volstore.run.service import NOT_STARTED, News, Service
 
 
 class Standing:
     def __init__(self, service: Service, news: News, agent: Agent) -> None:
         self._addresses = [str(address).partition("/")[0] for address in service.addresses]
-        self._news = news
+        self._service, self._news, self._digest = service, news, functools.cache(service.digest)
         self._agent = agent
         self._told: Line = {}
 
@@ -25,22 +28,30 @@ class Standing:
         return {
             "Unready": news.unready,
             "IsFailing": is_failing,
-            "Obstacle": news.obstacle or news.lack,
+            "Obstacle": news.obstacle or news.lack or news.unfit,
             "Addresses": self._addresses,
             "Inventory": self.inventory(),
         }
 
     def inventory(self) -> Line:
         """Return what this run has found of its service on this host (protocol/work.py)."""
-        news = self._news
+        news, verdict = self._news, self._news.verdict or Verdict()
         return {
+            "Findings": {
+                "Command": self._digest() if news.is_service else "",
+                "Contents": {news.digests[id]: id for id in news.used.values() if id in news.digests},
+                "MayDiffer": self._service.may_differ,
+                "HasServed": not news.unready,
+                "IsChecked": news.verdict is not None,
+                "Misplaced": verdict.misplaced,
+                "WouldDelete": verdict.would_delete,
+            },
             "Used": news.used,
             "Images": news.images,
             "Mounts": news.mounts if news.used else {} if news.has_turn else news.planned_mounts,
             "LeftBehind": news.left_behind,
             "Crashing": news.crashing,
             "Doubt": news.doubt,
-            "NamedVolume": news.named_volume,
             "Volumes": news.project.volumes if news.project and news.used else (),
             "State": news.state,
         }

@@ -18,8 +18,7 @@ from typing import Any
 from volstore.linux.engines import containers
 from volstore.linux.engines.compose import PROJECT_LABEL, SERVICE_LABEL, Project
 from volstore.linux.engines.containers import DOCKER, Container
-from volstore.run import compose
-from volstore.run.clients import Clients
+from volstore.run import compose, images, placement
 from volstore.run.containers import FRESH_SECONDS, ServiceContainers, ticks
 from volstore.run.engines import ASK_SECONDS, Engines, Facts
 from volstore.run.plans import mounts_of
@@ -38,7 +37,7 @@ _DIRECTORY_LABEL = "com.docker.compose.project.working_dir"
 
 class Survey:
     """Keeps the news about the containers of one turn up to date. `changed` is called when the project has changed,
-    or a client's container has been found."""
+    or `find_named` has found a container."""
 
     def __init__(
         self,
@@ -46,11 +45,12 @@ class Survey:
         news: News,
         engines: Engines,
         running: ServiceContainers,
-        clients: Clients,
+        directories: Mapping[str, str],
+        find_named: Callable[[], Awaitable[None]],
         changed: Callable[[], Awaitable[None]],
     ) -> None:
         self._service, self._news, self._engines, self._running = service, news, engines, running
-        self._clients, self._changed = clients, changed
+        self._find_named, self._changed = find_named, changed
         self._clock = asyncio.get_running_loop().time
         self._began, self._began_at, self._first_tick = time.time(), self._clock(), ticks()
         self._lock = asyncio.Lock()
@@ -59,11 +59,16 @@ class Survey:
         """Whether the engine has answered at the last look."""
         self._first: set[str] = set()
         """The names of the containers that came with the command, if they form no project. Later ones are guests."""
+        self._first_since = self._began
         self._first_until = math.inf if engines.own else self._clock() + FRESH_SECONDS
         self._using: dict[str, Facts] = {}
         """The containers whose images are reported, by name. One that Compose is just replacing stays among them."""
         self._crashes: dict[Container, list[float]] = {}
         self._left_behind: dict[Container, list[str]] = {}
+        self._volumes = {directory: volume for volume, directory in directories.items()}
+        self._points: dict[Container, dict[str, str]] = {}
+        self._is_single = bool(images.named_in(service.command))
+        """Whether the command is a `docker run` or `podman run`."""
         self._directory = ""
         self.renewed_at = -math.inf
         """When somebody last replaced or restarted a container. What a restart policy does doesn't count."""
@@ -72,6 +77,11 @@ class Survey:
     def grace_seconds(self) -> float:
         """How long the containers may take to stop, one after the other."""
         return sum(each.grace_seconds for each in self._known.values())
+
+    @property
+    def without_grace(self) -> set[Container]:
+        """The command's containers that have no time to stop of their own, and so get the service's."""
+        return {id for id, each in self._known.items() if not (each.has_own_grace or self._news.project)}
 
     async def stop_crashing(self) -> None:
         """Stop the containers that their restart policy keeps bringing back. Between two tries they have no process, so
@@ -93,12 +103,19 @@ class Survey:
             await asyncio.sleep(pause)
             pause = min(pause * 1.25, LOOK_SECONDS)
             await self.look()
-            if (present := (self._news.project, len(self._running.of_clients))) != told:
+            if (present := (self._news.project, len(self._running.named))) != told:
                 told = present
                 await self._changed()
 
     async def until_up(self) -> None:
-        """Wait until the project's containers have started, and none of them crashes."""
+        """Wait until the project's containers have started, and none of them crashes. A `docker run` must first
+        show that it has the last holder's volumes."""
+        news, until = self._news, self._clock() + FRESH_SECONDS
+        while self._is_single and news.mounted and self._is_known and self._clock() < until:
+            await self.look()
+            if news.verdict is not None and not news.unfit:
+                break
+            await asyncio.sleep(UP_SECONDS / 4)
         while self._service.compose is not None and self._news.project is not None:
             await self.look()
             if not self._is_known or (self._known and all(map(self._is_up, self._known.values()))):
@@ -112,18 +129,16 @@ class Survey:
 
     async def look(self, seconds: float = ASK_SECONDS) -> None:
         """Ask the engine now. If it doesn't answer in time, its last answer stays."""
-        self._clients.search()
-        has_clients = self._clients.has_unmatched or self._running.of_clients
-        if not (has_clients or self._news.project or self._running.were_seen or self._engines.own):
-            return
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds), self._lock:
                 for _ in range(_ROUNDS):  # The question fails if a container is removed at that moment.
                     with contextlib.suppress(OSError):
-                        await self._clients.match()
-                        self._news.named_volume = self._clients.named_volume
-                        self._note(await self._find())
-                        await self._tame_policies()
+                        await self._find_named()
+                        if self._running.named or self._news.project or self._running.were_seen or self._engines.own:
+                            asked_at = ticks()
+                            self._note(await self._find())
+                            self._running.labelled_at = asked_at
+                            await self._tame_policies()
                         return
         self._is_known = False
 
@@ -131,13 +146,24 @@ class Survey:
         """Return the service's containers. Those of a project may have been stopped before this turn."""
         if self._news.project is None:
             found = await self._engines.inspect([each.container for each in self._running.all()])
-            if found and self._clock() < self._first_until:
+            new = list(filter(self._may_be_first, found))
+            if new and self._clock() < self._first_until:
                 self._first_until = min(self._first_until, self._clock() + FRESH_SECONDS)
-                self._first |= {each.name for each in found}
-                await self._adopt_project(found)
+                self._first |= {each.name for each in new}
+                await self._adopt_project(new)
             if self._news.project is None:
                 return [each for each in found if each.name in self._first]
         return await self._engines.members(self._news.project, "--all")
+
+    def note_restart(self) -> None:
+        """Take the next containers for the command's, which starts again after a maintenance."""
+        self._first, self._first_since = set(), time.time()
+        self._first_until = math.inf if self._engines.own else self._clock() + FRESH_SECONDS
+        self._news.verdict = None
+
+    def _may_be_first(self, each: Facts) -> bool:
+        """A `docker run` starts only one container, so any further container is a guest."""
+        return each.started >= self._first_since and not (self._first and self._is_single)
 
     def _is_of_turn(self, each: Facts) -> bool:
         is_alive = each.status in ("running", "paused", "restarting")
@@ -173,6 +199,8 @@ class Survey:
             news.mounts = {at: what for each in self._using.values() for at, what in self._data_of(each).items()}
         news.crashing = "" if is_changing else next(filter(None, map(self._trouble_of, found)), "")
         self._note_mounts(found)
+        if not is_changing:
+            self._judge(every)
         self._running.labelled = set(self._known) if news.project else set()
         news.wake()
 
@@ -193,16 +221,20 @@ class Survey:
     def _trouble_of(self, each: Facts) -> str:
         crashes = self._crashes[each.container]
         if each.status in ("exited", "dead"):
+            if not each.exit_code and each.policy in ("always", "unless-stopped") and self._data_of(each):
+                return f"its container {each.name} was stopped"
             return f"its container {each.name} has exited with {each.exit_code}" if each.exit_code else ""
         if len(crashes) >= CRASHES and (each.status == "restarting" or self._clock() - crashes[-1] < STEADY_SECONDS):
             return f"its container {each.name} keeps crashing"
-        return ""
+        return f"its container {each.name} is unhealthy" if each.is_unhealthy and each.status == "running" else ""
 
     def _note_mounts(self, found: list[Facts]) -> None:
         news = self._news
         new = {each.container for each in found if each.status == "running"} - self._left_behind.keys()
         for running in containers.every() if new else ():
             if running.container in new:
+                shown = self._running.directories_in(running)
+                self._points[running.container] = {at: self._volumes[place] for at, place in shown.items()}
                 points = containers.points_on_host(running, self._running.places)
                 mounts = self._known[running.container].mounts
                 self._left_behind[running.container] = [
@@ -220,6 +252,24 @@ class Survey:
             if found[0].container.engine == DOCKER and (file := Path(found[0].hostname_file)).match("containers/*/*"):
                 news.project = news.project._replace(records=str(file.parents[1]))
 
+    def _judge(self, found: list[Facts]) -> None:
+        """A script may use a volume itself, and so may a hook or Compose, so no container needs to mount that."""
+        service, news = self._service, self._news
+        others = " ".join([service.on_start, service.on_stop, *(service.compose.prefix if service.compose else ())])
+        is_plain = (service.compose or self._is_single) and "VOLSTORE_PATH" not in others
+        paths = {id: path for id, path in service.paths.items() if is_plain and not (path and path in others)}
+        self._points = {id: shown for id, shown in self._points.items() if id in self._known or not found}
+        news.verdict = placement.judge(paths, found, self._points) or news.verdict
+        if news.verdict is None or not self._is_single:
+            return
+        news.mounts = {f":{at}": volume for shown in self._points.values() for at, volume in shown.items()}
+        if lacking := [id for id in news.verdict.unmounted if id in news.mounted]:
+            news.used = {}  # The servers must go on comparing with the last holder that had the volume.
+            news.unfit = (
+                f"its container doesn't mount volume {lacking[0]}, which the last holder's did: correct the command "
+                "there, and repeat volstore service install"
+            )
+
     def _stays(self, mount: Mapping[str, Any]) -> bool:
         """Return whether a mount from this host's disks is for data. A single file is a setting or a socket, and a
         parent of the service's paths is there for their sake."""
@@ -228,14 +278,11 @@ class Survey:
         is_parent = any(Path(place.directory).is_relative_to(mount["Source"]) for place in self._running.places)
         return not is_parent and os.path.isdir(mount["Source"])  # noqa: PTH112  # Path.is_dir may raise.
 
-    def _writes_to_path(self, each: Facts) -> bool:
-        return any(mount.get("RW") and self._running.is_in_path(mount.get("Source", "")) for mount in each.mounts)
-
     async def _tame_policies(self) -> None:
         """Change `restart: always` to `unless-stopped`. The only difference is that Docker, when it starts, brings back
         a container of the first kind even if it was stopped, and by then this host may be a standby, or run a later
         container of the service."""
-        known = [each for each in self._known.values() if self._news.project or self._writes_to_path(each)]
+        known = [each for each in self._known.values() if self._news.project or each.writes_path(self._service.paths)]
         if ids := [each.container.id for each in known if each.policy == "always" and each.container.engine == DOCKER]:
             with contextlib.suppress(OSError):  # A container that is just restarting gets it at the next look.
                 await self._engines.ask(DOCKER, "update", "--restart=unless-stopped", *ids)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import pwd
 import re
 import shlex
 from collections.abc import Sequence
@@ -10,6 +11,7 @@ from pathlib import Path
 
 from volstore.cli_common.output import Failed, complain, echo
 from volstore.common.private_files import replace_private, sync_folder
+from volstore.linux.engines.containers import cgroup_of
 from volstore.run.service import Service
 from volstore.setup.services import MARK, NEEDRESTART, RUN_PREFIX, UNITS, is_marked, output_of
 
@@ -28,7 +30,7 @@ StartLimitIntervalSec=0
 [Service]
 Type=notify
 WorkingDirectory={directory}/
-ExecStart={command}
+{variables}ExecStart={command}
 {reload}Restart=always
 RestartSec=2
 # systemd signals only volstore run, which needs time for the command, the containers, the hook and the volumes.
@@ -59,6 +61,12 @@ def _quoted(word: str) -> str:
     return '"' + _escaped(r"[\x00-\x1f\x7f]", inner) + '"'
 
 
+def own_file() -> Path | None:
+    """Return the file of the unit from `volstore service install` in which this process runs, if there is one."""
+    found = re.search(rf"/({RUN_PREFIX}[^/]+\.service)\b", cgroup_of(os.getpid()))
+    return UNITS / found[1] if found and os.getppid() == 1 else None
+
+
 class RunUnit:
     """The unit of the service with this main volume. The methods raise Failed and OSError."""
 
@@ -75,16 +83,24 @@ class RunUnit:
         if not str(directory).isprintable():
             raise Failed(f"Error: a unit can't have the working directory {str(directory)!r}: change to another")
         hook_seconds = max(60, service.stop_seconds) if service.on_stop else 0
+        # Compose files often have ${PWD} or ~, and systemd sets neither. It expands no $ in this setting.
+        given = f"PWD={directory}", f"HOME={pwd.getpwuid(0).pw_dir}"
+        variables = " ".join(_quoted(each).replace("$$", "$") for each in given)
         filled = _TEXT.format(
             name=self._service_name,
             wanted="volstore-node.service" + (" docker.service" if service.has_containers else ""),
             # This setting takes no quotes. The slash after it protects a space or a backslash at the name's end.
             directory=str(directory).rstrip("/").replace("%", "%%"),
+            variables="" if self.lacks_variables() else f"Environment={variables}\n",
             command=" ".join(map(_quoted, command)),
             reload="" if service.has_containers else "ExecReload=kill -HUP $MAINPID\n",
             stop_seconds=2 * service.stop_seconds + hook_seconds + 60,
         )
         return filled + MARK
+
+    def lacks_variables(self) -> bool:
+        """Tell whether 0.5.0 has written the unit, without PWD and HOME. They would move its project's paths."""
+        return self.file.exists() and b"\nEnvironment=" not in self.file.read_bytes()
 
     def check_own(self) -> None:
         if os.path.lexists(self.file) and not is_marked(self.file):

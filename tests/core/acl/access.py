@@ -147,10 +147,10 @@ from volstore.core.replicas import commands as replicas
 from volstore.core.replicas.checks import CompareCopies, ReportChecks
 from volstore.core.replicas.reports import ReportCopies, ReportPool
 from volstore.core.schedules.commands import RunSchedules, SetSchedule
-from volstore.core.standbys.commands import JoinQueue, JoinQueueWithOthers, LeaveQueue, MoveVolume
-from volstore.core.standbys.inventories import ReportInventory
+from volstore.core.standbys.commands import JoinQueue, JoinQueueAsJob, JoinQueueWithOthers, LeaveQueue, MoveVolume
+from volstore.core.standbys.inventories import ReportFindings, ReportInventory
 from volstore.core.standbys.owner import ForgetServiceVolume, SetServiceState
-from volstore.core.standbys.rows import Inventory, Standing
+from volstore.core.standbys.rows import Findings, Inventory, Standing
 from volstore.core.standbys.services import ReportService
 from volstore.core.standbys.standing import ReportStanding
 from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
@@ -292,6 +292,7 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (ReportRefusedUses("n1", "boot", (RefusedUse("other", "v", user="container db"),)), {"n1"}),
     (ReportRefusedUses("n1", "boot", (RefusedUse("other", "v", awaits_failover=True),)), set()),
     (CreateAtFirstUse("other", "new", "n1", "fast", clone="v"), set()),
+    (JoinQueueAsJob("other", "v", "n1", "boot", "run", ("w",)), set()),
     (JoinQueueWithOthers("other", "v", "n1", "boot", "run", ("w",)), set()),
     (ReportService("default", "v", "n1", "well"), {"n1"}),
     (ReportStanding("default", "v", "n1", "run", Standing()), {"n1"}),
@@ -308,6 +309,7 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (replicas.ReplaceCopy("p", "ext-v", "n1", "n2"), set()),
     (replicas.UseCopy("p", "ext-v", "n1", 1), set()),
     (ReportInventory("default", "v", "n1", "run", Inventory()), {"n1"}),
+    (ReportFindings("default", "v", "n1", "run", Inventory(), Findings()), {"n1"}),
     (SetServiceState("default", "v", "stopped"), {"write"}),
     (ForgetServiceVolume("default", "v"), {"write"}),
     (MoveVolume("default", "v", "n1"), {"write"}),

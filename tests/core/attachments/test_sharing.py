@@ -116,6 +116,8 @@ def test_a_disk_is_shared_on_a_node_only_by_volumes_with_its_secrets() -> None:
     machine = fleet(disk("v", SHARED, secrets={"k": "s"}), disk("w", SHARED), disk("x", SHARED, secrets={"k": "s"}))
     assert use(machine, "v", "web-m1") == ""
     assert "with other secrets" in use(machine, "w", "db-m1")
+    machine.register(disk("y", SHARED, secrets={"k": "wrong"}))
+    assert "with other secrets" in use(machine, "y", "db-m1")
     assert use(machine, "x", "db-m1") == ""
 
 

@@ -294,7 +294,6 @@ def seal() -> None:
 def _block_paths_of_containers() -> None:
     """Keep restart policies from starting a service's containers after a crash, with or without a bare mount point.
     The node agent would do that too late, because the engines start before it."""
-    from volstore.linux.engines import compose
     from volstore.node.holds.hold_store import HoldStore
     from volstore.node.host.user_path import block_here
     from volstore.node.settings import TABLE
@@ -306,11 +305,6 @@ def _block_paths_of_containers() -> None:
     except (ConfigError, OSError) as error:
         complain(f"Warning: the paths of services with containers can't be found: {error}")
         return
-    for project in {hold.project for hold in holds if hold.project is not None}:
-        try:
-            compose.keep_down(project)
-        except OSError as error:
-            complain(f"Warning: Docker may start containers of the project {project.name} on a standby: {error}")
     for path in sorted(hold.path for hold in holds if hold.path):
         if not _is_mounted(path) and (why := block_here(path)):
             complain(f"Warning: containers may start on {path} without its volume: it can't be blocked: {why}")

@@ -144,6 +144,7 @@ def _duration(flag: str, default: str, help: str) -> Callable[[Callable[..., int
     metavar="IP/PREFIX[@DEVICE]",
     help="An IP address that moves with the service. Repeatable.",
 )
+@click.option("--may-differ", is_flag=True, help="This host's COMMAND differs from the other hosts' on purpose.")
 @click.option("--on-start", metavar="SHELL-COMMAND", help="Run this before COMMAND, which starts only if it succeeds.")
 @click.option("--on-stop", metavar="SHELL-COMMAND", help="Run this after COMMAND, before the volume is released.")
 @click.option("--health-cmd", metavar="SHELL-COMMAND", help="Leave this host when this check fails repeatedly.")
@@ -175,9 +176,10 @@ def run(socket_path: Path, **given: Any) -> int:
     import asyncio
 
     from volstore.run.runner import Runner
+    from volstore.setup.run_unit import own_file
 
     service = checked_service(**given)
-    status = asyncio.run(Runner(socket_path, service).run())
+    status = asyncio.run(Runner(socket_path, service, own_file()).run())
     if -status in _CLEAN_SIGNALS:
         signal.signal(-status, signal.SIG_DFL)
         signal.raise_signal(-status)
@@ -233,6 +235,7 @@ def checked_service(
             addresses=[parse(text) for text in addresses],
             on_start=options["on_start"] or "",
             on_stop=options["on_stop"] or "",
+            may_differ=options["may_differ"],
         )
         if len({address.interface.ip for address in service.addresses}) < len(addresses):
             raise ValueError("--address: each address may be named only once")

@@ -17,6 +17,10 @@ from volstore.common.text import command_line
 _STANDBYS = "/v1/standbys"
 _TELL_SECONDS = 0.7
 """After so many seconds a move tells the user what it waits for. It then checks that again at the same interval."""
+# The default outlasts that of --health-start-period, so that a service that never works fails the move.
+MOVE_WAIT = click.option(
+    "--wait", type=Duration(), default="10m", show_default=True, metavar="DURATION", help="Stop waiting after so long."
+)
 
 
 def show_standbys(client: SyncClient, volume: dict[str, Any]) -> None:
@@ -53,9 +57,7 @@ def show_standbys(client: SyncClient, volume: dict[str, Any]) -> None:
 @click.argument("node", metavar="NODE")
 @click.option("--copy", is_flag=True, help="Move the data of an unused local volume, through a backup.")
 @click.option("--detach", is_flag=True, help="Don't wait until the service runs on NODE, or the copy is done.")
-@click.option(
-    "--wait", type=Duration(), default="5m", show_default=True, metavar="DURATION", help="Stop waiting after so long."
-)
+@MOVE_WAIT
 @connected
 def move(client: SyncClient, volume_id: str, node: str, copy: bool, detach: bool, wait: float) -> None:
     """Move the service that `volstore run` runs on a volume to NODE (name or ID), which must be one of its standbys.
@@ -71,7 +73,11 @@ def move(client: SyncClient, volume_id: str, node: str, copy: bool, detach: bool
         raise click.UsageError("ID and NODE must not be empty")
     if copy:
         from_backup.move(client, volume_id, node, detach=detach)
-        return
+    else:
+        move_service(client, volume_id, node, detach=detach, wait=wait)
+
+
+def move_service(client: SyncClient, volume_id: str, node: str, *, detach: bool, wait: float) -> None:
     with failing("moving volume"):
         node_id = _standby(rows := client.get(_STANDBYS, volume_id=volume_id), node)
         client.put(f"/v1/volume/csi/{segment(volume_id)}/move", {"NodeID": node_id})

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -19,14 +19,16 @@ from volstore.cli_common.node_socket import answer
 from volstore.cli_common.output import Failed, complain, echo
 from volstore.common.text import command_line
 from volstore.protocol.phrases import NOT_ANSWERED
+from volstore.protocol.work import OTHER_COMMAND
 
 if TYPE_CHECKING:
+    from volstore.protocol.control_socket import Line
     from volstore.run.service import Service
     from volstore.setup.run_unit import RunUnit
 
 _TYPED = f"{__name__}.typed"
 _PATH_OF_UNITS = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-_QUEUE_SECONDS = 30.0
+_QUEUE_SECONDS, _VERDICT_SECONDS, _COMPARE_SECONDS = 30.0, 60.0, 5.0
 
 
 class _KeepsArguments(SingleDash):
@@ -51,10 +53,11 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
     """Write and start the systemd unit volstore-run-VOLUME, which runs `volstore run` with these arguments. Type the
     same command on each host that shall be able to run the service.
 
-    COMMAND runs in the present directory, but without the variables of your shell. Repeat this command to update the
-    unit. A service that runs on this host isn't restarted, because a restart would move it.
+    COMMAND runs in the present directory, with PWD and HOME but no other variables of your shell. Repeat this
+    command to update the unit. A service that runs on this host isn't restarted, and takes the new command line up
+    when it has moved or was stopped.
     """
-    from volstore.run.images import pull_missing
+    from volstore.run.images import named_in, pull_missing
     from volstore.setup.services import program_for_units
 
     with _unit_of(given["namespace"], given["volume"]) as unit:
@@ -74,13 +77,15 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
             )
         if why := pull_missing(service):
             complain(f"Warning: this host may lack images of the service, because {why}")
+        if service.compose and unit.lacks_variables():
+            complain("Warning: this unit still gets neither PWD nor HOME. For those, uninstall the service first")
         unit.enable(text)
-        status = None
+        status, is_former = None, False
         if unit.runs(command, directory):
             status = _first_news(unit, service)
         elif unit.is_running() and _runs_here(socket_path, service):
             _warn_of_former_command(service)
-            status = _first_news(unit, service)
+            status, is_former = _first_news(unit, service), True
         # A run that systemd has started by itself may not be ready yet, or may end for a cause that has been mended
         # since. So only the end of a run that is started here counts as a failure.
         if status is None:
@@ -89,6 +94,10 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
                 raise unit.failure()
         echo(f"{unit.name}: {status}")
         echo(f"Its log: {unit.log}")
+        if status.startswith("standby"):
+            _tell_difference(socket_path, service)
+        elif (service.compose or named_in(service.command)) and not is_former and not status.startswith("maintenance"):
+            _tell_verdict(socket_path, service)
 
 
 @click.command(cls=SingleDash, examples=["volstore service uninstall db1"])
@@ -102,7 +111,11 @@ def uninstall(volume: str, namespace: str) -> None:
     with _unit_of(namespace, volume) as unit:
         if not unit.file.exists():
             raise Failed(f"Error: the service {volume} isn't installed on this host: there is no {unit.file}")
+        had_containers = "docker.service" in unit.shown("Wants")["Wants"].split()
         unit.remove()
+        if had_containers:
+            echo("Its paths stay as links that lead nowhere, so that no container starts without its volume")
+            echo("Delete those links once you have removed the service's containers")
 
 
 @contextmanager
@@ -141,12 +154,45 @@ def _runs_here(socket_path: Path, service: Service) -> bool:
     )
 
 
+def _findings(socket_path: Path, service: Service, seconds: float, is_final: Callable[[Line], bool]) -> Line:
+    """Ask for the run's findings until they are final, for at most so many seconds. They may be empty."""
+    asked, end = (
+        {"Do": "findings", "Volume": service.volume, "Namespace": service.namespace},
+        time.monotonic() + seconds,
+    )
+    try:
+        while (found := answer(socket_path, asked)) and not is_final(found) and time.monotonic() < end:
+            time.sleep(0.3)
+    except Failed as error:  # A node agent of 0.5.0 doesn't know the request.
+        complain(f"Warning: the service can't be checked: {error.message.removeprefix('Error: ')}")
+        return {}
+    return found or {}
+
+
+def _tell_difference(socket_path: Path, service: Service) -> None:
+    found = _findings(socket_path, service, _COMPARE_SECONDS, lambda found: found["CommandDiffers"] is not None)
+    if found.get("CommandDiffers"):
+        complain(f"Warning: this host is a standby, but {OTHER_COMMAND}")
+
+
+def _tell_verdict(socket_path: Path, service: Service) -> None:
+    """Wait until the run has looked at its containers' mounts, and say whether their data is on the volumes."""
+    found = _findings(
+        socket_path, service, _VERDICT_SECONDS, lambda found: found["IsChecked"] or not _runs_here(socket_path, service)
+    )
+    if not found.get("IsChecked"):
+        complain("Warning: no container of the service has been checked for its mounts yet; see volstore status")
+    elif found["Misplaced"]:
+        complain(f"Warning: the service's data isn't on its volume: {found['Misplaced']}")
+    else:
+        echo("Its containers mount its volumes")
+
+
 def _warn_of_former_command(service: Service) -> None:
     where = {} if service.namespace == "default" else {"namespace": service.namespace}
-    stop, start = (command_line(f"service {verb}", service.volume, **where) for verb in ("stop", "start"))
     complain(
-        "Warning: the service goes on with its former command line on this host, because a restart would move it. "
-        f"Run `{stop}`, repeat this command, and run `{start}`"
+        "Warning: the service goes on with its former command line on this host, until it moves or is stopped. Install "
+        f"it on a standby too, and run `{command_line('service move', service.volume, 'NODE', **where)}`"
     )
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from hashlib import sha256
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from volstore.core.acl.callers import MOUNT, Rights, is_node_of_all, may_mount
 from volstore.core.claims.changes import ClaimChanges, free_node
@@ -49,7 +49,22 @@ class JoinQueueWithOthers(Command, frozen=True, tag="join-queue-v2"):
     others: tuple[str, ...]
 
 
-def _join(state: State, command: JoinQueue | JoinQueueWithOthers, others: tuple[str, ...] = ()) -> Refusal | None:
+class JoinQueueAsJob(Command, frozen=True, tag="join-queue-as-job"):
+    """Join as JoinQueueWithOthers does, for a run that nothing starts again, such as a copy between two volumes.
+    However the job ends, the volumes that only it has named are free again once the queue is empty."""
+
+    namespace: str
+    volume_id: str
+    node_id: str
+    boot_id: str
+    run_id: str
+    others: tuple[str, ...]
+
+
+_Joining = JoinQueue | JoinQueueWithOthers | JoinQueueAsJob
+
+
+def _join(state: State, command: _Joining, others: tuple[str, ...] = ()) -> Refusal | None:
     key, node_id = (command.namespace, command.volume_id), command.node_id
     host, old = state.attachments.host(node_id), state.standbys.get(*key, node_id)
     if not command.run_id or not command.boot_id:
@@ -71,7 +86,7 @@ def _join(state: State, command: JoinQueue | JoinQueueWithOthers, others: tuple[
     if refusal := _volumes_refusal(state, command, others):
         return refusal
     if state.has(levels.SERVICES):
-        _name_volumes(state, key, others)
+        _name_volumes(state, key, others, is_job=isinstance(command, JoinQueueAsJob))
     row = Standby(
         id=sha256("\0".join((*key, node_id)).encode()).hexdigest()[:32],
         namespace=command.namespace,
@@ -87,7 +102,7 @@ def _join(state: State, command: JoinQueue | JoinQueueWithOthers, others: tuple[
     return None
 
 
-def _volumes_refusal(state: State, command: JoinQueue | JoinQueueWithOthers, others: tuple[str, ...]) -> Refusal | None:
+def _volumes_refusal(state: State, command: _Joining, others: tuple[str, ...]) -> Refusal | None:
     """Refuse a service whose volumes are invalid, or overlap with those of another service.
 
     Each volume belongs to one queue. Otherwise two hosts could each get a part of what both need, and wait for each
@@ -147,7 +162,7 @@ def _why_outdated(state: State, key: tuple[str, str], named: tuple[str, ...]) ->
     return ""
 
 
-def _name_volumes(state: State, key: tuple[str, str], others: tuple[str, ...]) -> None:
+def _name_volumes(state: State, key: tuple[str, str], others: tuple[str, ...], *, is_job: bool) -> None:
     """Record which volumes the service has. If one of them belonged to another service, that service has no standbys
     left, and its row is removed."""
     added = tuple(id for id in others if not queue.others_of(state, state.standbys.queue_of((key[0], id))))
@@ -160,7 +175,7 @@ def _name_volumes(state: State, key: tuple[str, str], others: tuple[str, ...]) -
         for row in state.standbys.of_volume(*key):
             queue.remove(state, row)  # Its run joins again, and is then told which volume it lacks.
     if state.has(levels.SERVICES_KEEP_VOLUMES) and (added or isinstance(service, FullService)):
-        service = replace(full_service(service), added=added, was_job=False)
+        service = replace(full_service(service), added=added, was_job=is_job)
     since = service.since if state.standbys.has_queue(key) else state.stamp
     queue.put_service(state, replace(service, others=others, since=since))
 
@@ -182,17 +197,17 @@ def _leave(state: State, command: LeaveQueue) -> Refusal | None:
     return None
 
 
-def _may_join(state: State, rights: Rights, command: JoinQueue | JoinQueueWithOthers) -> bool:
+def _may_join(state: State, rights: Rights, command: _Joining) -> bool:
     """A standby keeps other nodes from the volume, so its node needs the right to mount the volume."""
     is_own = is_node_of_all(state, rights, {command.node_id})
     return is_own and state.access.acl_of_node(command.node_id).allows(MOUNT, command.namespace)
 
 
-def _queue_cost(state: State, command: JoinQueue | JoinQueueWithOthers | LeaveQueue, most: int) -> int:
+def _queue_cost(state: State, command: _Joining | LeaveQueue, most: int) -> int:
     return len(state.standbys.of_volume(command.namespace, command.volume_id)) * LEAST_REWRITTEN
 
 
-def _names(command: JoinQueue | JoinQueueWithOthers | LeaveQueue) -> list[str]:
+def _names(command: _Joining | LeaveQueue) -> list[str]:
     return [in_namespace(command.namespace, command.volume_id), command.node_id]
 
 
@@ -213,6 +228,16 @@ Declaration(
     cause=REQUEST,
     cost=_queue_cost,
     names=_names,
+)
+Declaration(
+    JoinQueueAsJob,
+    apply=lambda state, command: _join(state, command, tuple(sorted(command.others))),
+    level=13,
+    may=_may_join,
+    cause=REQUEST,
+    cost=_queue_cost,
+    names=_names,
+    fall_back=lambda command: JoinQueueWithOthers(*astuple(command)),
 )
 Declaration(
     LeaveQueue,
@@ -244,6 +269,8 @@ def move(state: State, command: MoveVolume) -> Refusal | None:
         )
     if target.state == HOLDING:
         return None
+    if refusal := queue.loss_refusal(state, key):
+        return refusal
     if why := queue.obstacle(state, target):
         if desired_state(state, key) != RUNNING:
             why += f"; first run {service_command('start', key)}"

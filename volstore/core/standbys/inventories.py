@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from msgspec.structs import asdict, replace
+import dataclasses
+
+from msgspec.structs import asdict, astuple, replace
 
 from volstore.core.acl.callers import is_node_of_all
-from volstore.core.commands import Command, Declaration, in_namespace
+from volstore.core.commands import DECLARATIONS, Command, Declaration, in_namespace
 from volstore.core.history.changes import REQUEST
 from volstore.core.quota import LEAST_REWRITTEN
 from volstore.core.rules import Refusal
@@ -14,11 +16,12 @@ from volstore.core.state import State
 from volstore.core.volumes.rows import Key, Volume
 from volstore.protocol.service_events import MOST_VOLUMES
 from volstore.protocol.volume_users import listed
-from volstore.protocol.work import LONGEST_ITEM, MOST_IMAGES, MOST_LEFT_BEHIND
+from volstore.protocol.work import LONGEST_FINDING, LONGEST_ITEM, MOST_IMAGES, MOST_LEFT_BEHIND, OTHER_COMMAND
 
-SAME_IMAGES = "give that host the same images and Compose file as the holder, as with docker compose pull"
+SAME_IMAGES = "repeat volstore service install there, which pulls missing images, or copy them from the holder"
 _SAME_VERSION = "name the newer version in the Compose file or unit of both hosts, and pull it on both"
 """After a takeover it is the holder that may have the earlier version."""
+_MOST_REMEMBERED = 100
 
 
 class ReportInventory(Command, frozen=True, tag="report-inventory"):
@@ -29,6 +32,17 @@ class ReportInventory(Command, frozen=True, tag="report-inventory"):
     node_id: str
     run_id: str
     inventory: rows.Inventory
+
+
+class ReportFindings(Command, frozen=True, tag="report-findings"):
+    """Replace a standby's inventory as ReportInventory does, and its findings too."""
+
+    namespace: str
+    volume_id: str
+    node_id: str
+    run_id: str
+    inventory: rows.Inventory
+    findings: rows.Findings
 
 
 def _size_refusal(found: rows.Inventory) -> Refusal | None:
@@ -48,15 +62,39 @@ def _size_refusal(found: rows.Inventory) -> Refusal | None:
     return None
 
 
-def _report(state: State, report: ReportInventory) -> Refusal | None:
+def _findings_refusal(found: rows.Findings) -> Refusal | None:
+    if len(found.contents) > MOST_IMAGES:
+        return Refusal(400, f"validation: Contents may have {MOST_IMAGES} entries")
+    if max(map(len, (found.misplaced, found.command, *found.contents, *found.contents.values()))) > LONGEST_FINDING:
+        return Refusal(400, f"validation: each text of the findings may have {LONGEST_FINDING} characters")
+    return None
+
+
+def _with_findings(service: rows.FullService, node_id: str, found: rows.Findings) -> rows.FullService:
+    checked = rows.checked_service(service)
+    served = checked.served | ({node_id: found.command} if found.has_served and found.command else {})
+    contents = checked.contents | {key: id for key, id in sorted(found.contents.items()) if key not in checked.contents}
+    return replace(checked, served=_latest(served), contents=_latest(contents))
+
+
+def _latest(entries: dict[str, str]) -> dict[str, str]:
+    return dict(list(entries.items())[-_MOST_REMEMBERED:])
+
+
+def _report(state: State, report: ReportInventory | ReportFindings) -> Refusal | None:
     if refusal := _size_refusal(report.inventory):
+        return refusal
+    if isinstance(report, ReportFindings) and (refusal := _findings_refusal(report.findings)):
         return refusal
     key = report.namespace, report.volume_id
     queue.settle(state, key)  # A queue from before level 10 has no row for its service yet, and this makes one.
     service, row = state.standbys.service(key), state.standbys.get(*key, report.node_id)
     if service is None or row is None or row.run_id != report.run_id:
         return None
-    queue.put(state, replace(rows.FullStandby(**asdict(row)), inventory=report.inventory))
+    if isinstance(report, ReportFindings):
+        row = replace(rows.CheckedStandby(**asdict(row)), findings=report.findings)
+    full = row if isinstance(row, rows.FullStandby) else rows.FullStandby(**asdict(row))
+    queue.put(state, replace(full, inventory=report.inventory))
     changed = images.after_report(rows.full_service(service), row.node_id, report.inventory)
     if row.node_id == service.last_holder and report.inventory.used:
         changed = replace(changed, mounted=mounts.volumes_in(service, report.inventory))
@@ -64,6 +102,8 @@ def _report(state: State, report: ReportInventory) -> Refusal | None:
     for other in state.standbys.of_volume(*key):
         if (inventory := rows.inventory_of(other)) is not None:
             changed = images.after_report(changed, other.node_id, inventory)
+    if isinstance(report, ReportFindings):
+        changed = _with_findings(changed, row.node_id, report.findings)
     queue.put_service(state, changed)
     _prefer_equals(state, key)
     queue.settle(state, key)
@@ -89,6 +129,12 @@ Declaration(
     ),
     names=lambda report: [in_namespace(report.namespace, report.volume_id), report.node_id],
 )
+dataclasses.replace(
+    DECLARATIONS[ReportInventory],
+    kind=ReportFindings,
+    level=13,
+    fall_back=lambda report: ReportInventory(*astuple(report)[:-1]),
+)
 
 
 def of_holder(state: State, key: Key) -> rows.Inventory:
@@ -100,6 +146,23 @@ def of_holder(state: State, key: Key) -> rows.Inventory:
 def container_volumes(state: State, key: Key) -> list[Volume]:
     """Return the volumes that the holder's containers get from Docker's driver, and not from `volstore run`."""
     return [volume for id in of_holder(state, key).volumes if (volume := state.volume(key[0], id)) is not None]
+
+
+def has_other_command(state: State, row: rows.Standby) -> bool:
+    """Whether the standby's command is known to differ from the holder's, without the owner having accepted that."""
+    holder = queue.holder_of(state, (row.namespace, row.volume_id))
+    own, held = rows.findings_of(row), rows.findings_of(holder or row)
+    return (
+        bool(own.command and held.command) and own.command != held.command and not (own.may_differ or held.may_differ)
+    )
+
+
+def is_untried(state: State, row: rows.Standby) -> bool:
+    """Whether the standby has yet to serve with its present command. Only a start shows a missing file or network."""
+    service, command = state.standbys.service((row.namespace, row.volume_id)), rows.findings_of(row).command
+    return bool(command) and not (
+        isinstance(service, rows.CheckedService) and service.served.get(row.node_id) == command
+    )
 
 
 def difference(state: State, row: rows.Standby) -> str:
@@ -120,7 +183,8 @@ def difference(state: State, row: rows.Standby) -> str:
         if why := queue.mount_obstacle(state, node, volume):
             return f"its containers couldn't mount volume {volume.id}, as {why}"
     found, held = rows.inventory_of(row) or rows.Inventory(), of_holder(state, key)
-    return _other_images(found, held.used) or mounts.difference(found, held)
+    why = _other_images(found, held.used) or mounts.difference(found, held)
+    return why or (OTHER_COMMAND if has_other_command(state, row) else "")
 
 
 def _other_images(own: rows.Inventory, used: dict[str, str]) -> str:

@@ -22,6 +22,7 @@ from volstore.core.standbys.rows import (
     Service,
     Sickness,
     Standby,
+    findings_of,
     inventory_of,
     standing_of,
 )
@@ -47,7 +48,11 @@ NO_FAILOVER = declare(
     "Give the service a standby, and its hosts fence devices unless the volume is replicated. "
     "Then run `volstore volume failover {volume} automatic`.",
 )
-STANDBY_DIFFERS = declare("standby-differs", PROBLEM, "A standby lacks the holder's images or address.", IN_TEXT)
+STANDBY_DIFFERS = declare(
+    "standby-differs", PROBLEM, "A standby lacks the holder's command, images or address.", IN_TEXT
+)
+UNTRIED_STANDBY = declare("untried-standby", NOTICE, "A standby hasn't yet served with its command.", IN_TEXT)
+DATA_MISPLACED = declare("data-misplaced", PROBLEM, "A service's data isn't on its volume.", IN_TEXT)
 LEFT_BEHIND = declare(
     "left-behind",
     NOTICE,
@@ -58,7 +63,7 @@ MOUNTED_BY_NAME = declare(
     "mounted-by-name",
     NOTICE,
     "A service's container could outlive the service.",
-    "In the service's command on each host, bind the service's path instead, as in `-v PATH:/data`.",
+    "Upgrade the service's hosts, and restart its `volstore run` on each. Only version 0.5.0 has this risk.",
 )
 LONG_MAINTENANCE_HOURS = 4
 _END_MAINTENANCE = "When the work is done, run `volstore service start {volume}`."
@@ -203,6 +208,8 @@ def _of_containers(state: State, key: Key, holder: Standby, *, fails: bool) -> I
     if found.crashing and not fails:
         text = f"{name} is failing on node {host}: {found.crashing}; see that container's log there"
         yield Problem(SERVICE_FAILING, text, holder.node_id, "", *key)
+    if misplaced := findings_of(holder).misplaced:
+        yield Problem(DATA_MISPLACED, f"{name} has data on node {host} alone: {misplaced}", holder.node_id, "", *key)
     if found.left_behind:
         text = f"{name} can write to {listed(found.left_behind)}, which would stay behind on node {host}"
         yield Problem(LEFT_BEHIND, text, holder.node_id, "", *key)
@@ -229,6 +236,13 @@ def _of_standbys(state: State, key: Key, holder: Standby, rows: list[Standby], *
         elif not obstacle and (why := inventories.difference(state, row) or queue.why_held_back(state, row)):
             text = f"the standby on node {host} isn't ready for {name}: {why}"
             yield Problem(STANDBY_DIFFERS, text, row.node_id, "", *key)
+        elif not obstacle and inventories.is_untried(state, row):
+            where = {} if key[0] == DEFAULT_NAMESPACE else {"namespace": key[0]}
+            text = (
+                f"node {host} hasn't yet run {name} with its present command, and may lack a file or a network; "
+                f"try it with {command_line('service move', key[1], host, **where)}"
+            )
+            yield Problem(UNTRIED_STANDBY, text, row.node_id, "", *key)
 
 
 def _is_recovering(service: Service, rows: list[Standby], holder: Standby | None, now: int) -> bool:

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from volstore.common.text import command_line
 from volstore.core.attachments.claiming import needs_no_plugin, reaches
 from volstore.core.claims.rows import WRITE
 from volstore.core.classes.rows import VolumeClass
@@ -25,9 +26,12 @@ from volstore.core.standbys.rows import (
     CALLED,
     HOLDING,
     WAITING,
+    CheckedService,
     FullService,
     Service,
     Standby,
+    checked_service,
+    findings_of,
     full_service,
     standing_of,
 )
@@ -56,7 +60,29 @@ def why_held_back(state: State, row: Standby) -> str:
     if not isinstance(service, FullService) or row.state == HOLDING or row.node_id == service.last_holder:
         return ""
     why = images.why_outdated(service, row)
+    if why and _is_awaited(state, service) and (node := state.node(service.last_holder)) is not None:
+        return (
+            f"{why}, and node {node.id} was shut down in order: start that host again, or update this one. To give the "
+            f"updated data to the earlier version, run: {command_line('node fence', node.id)}"
+        )
     return why if why and not _has_lost_holder(state, service) else ""
+
+
+def _is_awaited(state: State, service: Service) -> bool:
+    """Whether the last holder is down after it has given the volumes up, as during a reboot. A fence ends the wait."""
+    if not isinstance(service, CheckedService) or not service.was_given_up:
+        return False
+    node, host = state.node(service.last_holder), state.attachments.host(service.last_holder)
+    return node is not None and node.status == "down" and host is not None and not host.fenced
+
+
+def _with_handover(state: State, service: FullService) -> Service:
+    """Note whether the last holder has given updated data up while it was still running. A takeover or a fence frees
+    the volumes too, but only once that holder is lost."""
+    was = isinstance(service, CheckedService) and service.was_given_up
+    has_left = not service.has_holder and service.last_holder not in in_the_way_of(state, service.key)
+    is_given_up = has_left and bool(service.replaced) and (was or not _has_lost_holder(state, service))
+    return service if is_given_up == was else replace(checked_service(service), was_given_up=is_given_up)
 
 
 def _has_lost_holder(state: State, service: Service) -> bool:
@@ -141,13 +167,26 @@ def holder_of(state: State, key: Key) -> Standby | None:
     return next((row for row in state.standbys.of_volume(*key) if row.state == HOLDING), None)
 
 
+def loss_refusal(state: State, key: Key) -> Refusal | None:
+    """Refuse to move a service whose container would be deleted with data that isn't on the volumes."""
+    if (holder := holder_of(state, key)) is None or not (found := findings_of(holder)).would_delete:
+        return None
+    return Refusal(
+        409,
+        f"moving the service on volume {key[1]} would delete data: {found.misplaced}. "
+        f"{states.service_command('stop', key)} stops the service anyway",
+    )
+
+
 def drain_refusal(state: State, node_id: str) -> Refusal | None:
-    """Refuse a drain that would interrupt a maintenance, or leave updated data with only outdated standbys."""
+    """Refuse a drain that would interrupt a maintenance, delete data, or leave only outdated standbys."""
     for key in ((row.namespace, row.volume_id) for row in state.standbys.on_node(node_id) if row.state == HOLDING):
         text, stop = f"node {node_id} has the service on volume {key[1]}", states.service_command("stop", key)
         if states.desired_state(state, key) == MAINTENANCE:
             start = states.service_command("start", key)
             return Refusal(409, f"{text}, which is in maintenance: first run {start} or {stop}")
+        if refusal := loss_refusal(state, key):
+            return refusal
         waiting = (row for row in state.standbys.of_volume(*key) if row.state != HOLDING)
         first = next((row for row in waiting if not host_obstacle(state, row)), None)
         if first is not None and next_up(state, *key) is None:
@@ -322,6 +361,8 @@ def _settle_service(state: State, key: Key) -> None:
     if not rows and isinstance(service, FullService) and service.was_job:
         others = tuple(id for id in service.others if id not in service.added)
         service = replace(service, others=others, added=(), was_job=False)
+    if isinstance(service, FullService) and state.has(levels.UPDATED_HOLDERS_RETURN):
+        service = _with_handover(state, service)
     shall_run = any(is_automatic(state, volume) for volume in volumes_of(state, key))
     is_needed = shall_run or _is_remembered(state, full_service(service))
     if state.volume(*key) is not None and (rows or is_needed or service.failures or service.sickness):

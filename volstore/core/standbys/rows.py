@@ -88,6 +88,28 @@ def inventory_of(row: Standby) -> Inventory | None:
     return row.inventory if isinstance(row, FullStandby) else None
 
 
+class Findings(Frozen, frozen=True, kw_only=True):
+    """The further part of an inventory. protocol/work.py explains the fields."""
+
+    is_checked: bool = False
+    misplaced: str = ""
+    would_delete: bool = False
+    command: str = ""
+    may_differ: bool = False
+    has_served: bool = False
+    contents: dict[str, str] = field(default_factory=dict)
+
+
+class CheckedStandby(FullStandby, frozen=True, kw_only=True):
+    """The form of a standby that has reported its findings, from level 13 on."""
+
+    findings: Findings = Findings()
+
+
+def findings_of(row: Standby) -> Findings:
+    return row.findings if isinstance(row, CheckedStandby) else Findings()
+
+
 class Sickness(Frozen, frozen=True, kw_only=True):
     """Says that a service's volume doesn't work on the node that has it."""
 
@@ -148,13 +170,28 @@ class FullService(Service, frozen=True, kw_only=True):
     added: tuple[str, ...] = ()
     """The further volumes that only the latest run has named."""
     was_job: bool = False
-    """Whether that run's command has done its work, such as a copy between two volumes, which then don't stay tied."""
+    """Whether that run is a job, such as a copy between two volumes, which then don't stay tied."""
     images: dict[str, str] = field(default_factory=dict)
     """The IDs of the images that a holder has run last, by their names."""
     had_images: tuple[str, ...] = ()
     """The nodes that were seen to have exactly those images."""
     replaced: tuple[str, ...] = ()
     """The IDs of earlier images, which a holder has replaced."""
+
+
+class CheckedService(FullService, frozen=True, kw_only=True):
+    """The form of a service that needs the fields of level 13."""
+
+    was_given_up: bool = False
+    """Whether the last holder had replaced an image, and was still running when it gave the volumes up."""
+    served: dict[str, str] = field(default_factory=dict)
+    """For each node, the digest of the command with which it has last served."""
+    contents: dict[str, str] = field(default_factory=dict)
+    """For the digest of an image's content, the ID under which a holder has first reported that image."""
+
+
+def checked_service(service: Service) -> CheckedService:
+    return service if isinstance(service, CheckedService) else CheckedService(**asdict(service))
 
 
 def full_service(service: Service) -> FullService:

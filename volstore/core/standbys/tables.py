@@ -5,7 +5,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from volstore.core.standbys.rows import STANDBY, FullService, FullStandby, ReportedStandby, Service, Standby
+from volstore.core.standbys.rows import (
+    STANDBY,
+    CheckedService,
+    CheckedStandby,
+    FullService,
+    FullStandby,
+    ReportedStandby,
+    Service,
+    Standby,
+)
 from volstore.core.store.rows import Note, Rows
 from volstore.core.store.tables import Stored, Table, grown
 from volstore.core.store.tombstones import Tombstones
@@ -19,12 +28,12 @@ class Standbys:
     __slots__ = ("_by_node", "_by_volume", "_queue_of", "_stuck", "_updated", "rows", "services")
 
     def __init__(self, tombstones: Tombstones, note: Note) -> None:
-        decode = grown(Standby, ReportedStandby, FullStandby)
+        decode = grown(Standby, ReportedStandby, FullStandby, CheckedStandby)
         self.rows = Rows(STANDBY, "standbys", Standby, lambda row: row.id, tombstones, note, decode)
         self._by_volume: dict[Key, dict[str, Standby]] = {}
         self._by_node: dict[str, dict[Key, Standby]] = {}
         self.services: Table[Key, Service] = Table(
-            "services", Service, lambda row: row.key, grown(Service, FullService)
+            "services", Service, lambda row: row.key, grown(Service, FullService, CheckedService)
         )
         self._queue_of: dict[Key, Key] = {}
         """Maps each further volume of a service to the service's first volume."""

@@ -175,6 +175,11 @@ WAITING_JOBS_BEGIN = 12
 RECOVERY_PAUSES_REPLICAS = 12
 """After a recovery, as after a restore, replicated volumes don't fail over until failover is resumed."""
 
+FINDINGS = 13
+"""A standby's inventory has findings, such as data that isn't on the service's volumes."""
+UPDATED_HOLDERS_RETURN = 13
+"""A holder that has replaced an image, and has given its volumes up in order, isn't lost merely because it is down."""
+
 
 @dataclass(frozen=True, slots=True)
 class KnownMember:

@@ -1,8 +1,7 @@
-"""Finds the containers of a Compose project without asking Docker, and keeps Docker from starting them at a boot.
+"""Finds the containers of a Compose project without asking Docker.
 
-A container without a volume belongs to its project only by a label. That label is needed when Docker can't answer:
-while it hangs, and at a boot before it has started. So this file reads Docker's own record of each container, which
-only root can do.
+A container without a volume belongs to its project only by a label. That label is needed when Docker can't answer,
+because it hangs or is stopped. So this file reads Docker's own record of each container, which only root can do.
 """
 
 from __future__ import annotations
@@ -13,7 +12,6 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from volstore.common.private_files import replace_private
 from volstore.linux.engines import containers
 from volstore.linux.engines.containers import Container, Place, Running
 
@@ -59,17 +57,3 @@ def running(project: Project | None, *places: Place, known: Collection[Container
     if project is None:
         return containers.using(*places, also=(lambda each: each in known) if known else None)
     return containers.using(*places, also=lambda each: each in known or _record_of_member(project, each.id) is not None)
-
-
-def keep_down(project: Project) -> None:
-    """Keep a Docker that isn't running from starting the project's containers when it comes back. Raises OSError.
-
-    Docker applies restart policies only to containers that it has started before. This clears that mark, and Docker
-    sets the mark again at the container's next start.
-    """
-    if containers.docker_daemon() is not None:
-        return
-    for file in Path(project.records).glob(f"*/{_RECORD}"):
-        record = _record_of_member(project, file.parent.name)
-        if record is not None and record.get("HasBeenStartedBefore"):
-            replace_private(file, json.dumps(record | {"HasBeenStartedBefore": False}).encode())

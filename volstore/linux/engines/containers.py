@@ -174,9 +174,10 @@ def using(*places: Place, also: Callable[[Container], bool] | None = None) -> li
     return found
 
 
-def can_write(place: Place, container: Running) -> bool:
-    """Return whether a container has a writable mount of the place's volume, for example by the volume's name."""
-    return not all(mount.read_only for mount in _own_mounts_of(place, _mounts(container)))
+def mounts_of(container: Running, places: Collection[Place]) -> list[Mount]:
+    """Return a container's mounts of the places' volumes, however it has got them, for example by a volume's name."""
+    mounts = _mounts(container)
+    return [mount for place in places for mount in _own_mounts_of(place, mounts)]
 
 
 def points_on_host(container: Running, places: Collection[Place]) -> set[str]:

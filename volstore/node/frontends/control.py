@@ -143,6 +143,8 @@ class Control:
                 await _say(writer, {"Done": "noted"})
             case "turn-over" | "report" | "confirm":
                 await self._tell(self._standbys.answer(_wanted(asked), _peer(writer), asked), reader, writer)
+            case "findings":
+                await _say(writer, {"Done": self._standbys.verdict_on(_wanted(asked))})
             case "release-holds":
                 phases = {"before-engines": self._stopping.before_engines, "last": self._stopping.shut_down}
                 release = phases[asked["Shutdown"]] if asked.get("Shutdown") else self._holds.release_all

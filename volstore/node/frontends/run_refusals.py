@@ -33,6 +33,15 @@ async def is_restarted_after_success(run: Run) -> bool:
     return policy in ("always", "on-success") and is_soon
 
 
+async def is_job(run: Run) -> bool:
+    """Return whether systemd won't start the run again. If systemd doesn't answer, a unit counts as a service."""
+    try:
+        return not (unit := unit_of(run.owner.pid)) or (await hold_starters.restart_policy(unit))[0] == "no"
+    except hold_starters.NotAnswered as error:
+        log.warning("restart_policy_unknown", unit=unit, reason=str(error))
+        return False
+
+
 async def note_refusal(keeper: RefusalKeeper, run: Run, failure: RequestFailed) -> None:
     """Have a refused run reported, and its unit started again if systemd gives up. Only a unit that systemd restarts is
     meant to keep running."""

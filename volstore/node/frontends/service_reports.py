@@ -74,6 +74,8 @@ class ServiceReports:
     async def send_inventory(self, key: Key, run_id: str, inventory: Inventory) -> None:
         """Try once to report what a run has found on this host. Raises RegistryUnavailable."""
         body = {"Namespace": key[0], "VolumeID": key[1], "RunID": run_id, **msgspec.to_builtins(inventory)}
+        if inventory.findings is None:
+            del body["Findings"]  # Servers of 0.5.0 would refuse the field.
         try:
             await self._registry.done("PUT", f"{self._node}/inventory", body)
         except Refused as error:

@@ -10,12 +10,11 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 from collections.abc import AsyncGenerator, Collection
-from functools import partial
 from typing import Any
 
 import structlog
 
-from volstore.client import segment
+from volstore.client import Answer, segment
 from volstore.common.retry import Backoff, Retry
 from volstore.common.tasks import Supervisor, wait_for
 from volstore.node.frontends import run_refusals
@@ -23,7 +22,13 @@ from volstore.node.frontends.claiming import RequestFailed, Update, WantedMount
 from volstore.node.frontends.mounting import Mounting
 from volstore.node.frontends.recovery import SicknessRecovery
 from volstore.node.frontends.service_reports import ServiceReports, Witness
-from volstore.node.frontends.standings import inventory_in, keep_reporting, keep_reporting_inventory, take_standing
+from volstore.node.frontends.standings import (
+    as_taken,
+    inventory_in,
+    keep_reporting,
+    keep_reporting_inventory,
+    take_standing,
+)
 from volstore.node.frontends.turns import Run, ServiceTurns, run_of
 from volstore.node.frontends.unfinished import UnfinishedServices
 from volstore.node.holds import hold_users
@@ -105,6 +110,16 @@ class LocalStandbys:
         """Return whether this `volstore run` excuses its health check while its service is paused for a backup."""
         return any(run.owner == owner and run.expects_pauses for run in self._connected.values())
 
+    def verdict_on(self, wanted: WantedMount) -> dict[str, object] | None:
+        """Return a run's findings for `volstore service install`, or None if the run reports none. CommandDiffers is
+        None until the servers have compared the run's command."""
+        run, service = self._connected.get(key := (wanted.namespace, wanted.volume)), self._service_of(key)
+        if run is None or run.inventory is None or (found := run.inventory.findings) is None:
+            return None
+        is_compared = service is not None and service.inventory == as_taken(run.inventory, service)
+        differs = service.command_differs if service is not None and is_compared else None
+        return {"IsChecked": found.is_checked, "Misplaced": found.misplaced, "CommandDiffers": differs}
+
     def note_hold(self, wanted: WantedMount, owner: Process) -> None:
         """Note that a process asks for a hold. A run takes its turn up in this way, before it starts anything."""
         if (run := self._connected.get((wanted.namespace, wanted.volume))) is not None and run.owner == owner:
@@ -118,6 +133,8 @@ class LocalStandbys:
         Raises RequestFailed.
         """
         key, run = (wanted.namespace, wanted.volume), run_of(self._run_id(owner), wanted, owner, asked)
+        run.is_job = not asked.get("IsService") and await run_refusals.is_job(run)
+        run.has_barrier = bool(asked.get("NamesEngine")) and not run.is_job
         if self._reconciler.work is None:
             yield Update("waits", "no server has answered the node agent yet")
         while self._reconciler.work is None:
@@ -279,7 +296,7 @@ class LocalStandbys:
             log.warning("service_failed", volume=run.wanted.volume, reason=text)
         else:
             log.info("service_stopped", volume=run.wanted.volume)
-        last = inventory_in(asked)
+        last = as_taken(inventory_in(asked), service)
         is_new = last and service and service.takes_inventory and last.used not in ({}, service.images)
         await self._turns.end(run, asked, event if service else "", text, last if is_new else None)
 
@@ -288,9 +305,17 @@ class LocalStandbys:
         and RegistryUnavailable."""
         wanted, (_, *others) = run.wanted, run.paths
         body = {"Namespace": wanted.namespace, "VolumeID": wanted.volume, "BootID": self._boot_id, "RunID": run.id}
-        join = partial(
-            self._registry.done, "PUT", self._path, {**body, **({"OtherVolumeIDs": others} if others else {})}
-        )
+        named = {**body, "OtherVolumeIDs": others} if others else body
+
+        async def join() -> Answer:
+            if others and run.is_job:
+                try:
+                    return await self._registry.done("PUT", self._path, {**named, "IsJob": True})
+                except Refused as error:
+                    if error.reason != UNKNOWN_FIELD:  # Servers of 0.5.0 don't know the field.
+                        raise
+            return await self._registry.done("PUT", self._path, named)
+
         try:
             try:
                 answer = await join()

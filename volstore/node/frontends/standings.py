@@ -13,6 +13,7 @@ from typing import Any
 
 import msgspec
 import structlog
+from msgspec.structs import replace
 
 from volstore.client import segment
 from volstore.common.tasks import wait_for
@@ -20,7 +21,16 @@ from volstore.node.frontends.service_reports import ServiceReports
 from volstore.node.frontends.turns import Run
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import RegistryUnavailable
-from volstore.protocol.work import LONGEST_ITEM, MOST_IMAGES, MOST_LEFT_BEHIND, Inventory, Standby, Standing
+from volstore.protocol.work import (
+    LONGEST_FINDING,
+    LONGEST_ITEM,
+    MOST_IMAGES,
+    MOST_LEFT_BEHIND,
+    Inventory,
+    Service,
+    Standby,
+    Standing,
+)
 
 REWORDED_SECONDS = 5.0
 """A standing in which only the words have changed is sent at most this often. A failing health check may print
@@ -49,7 +59,19 @@ def inventory_in(fields: dict[str, Any]) -> Inventory | None:
     """Return the inventory in a run's request, cut to what the servers take. A run of 0.4.0 sends none."""
     if "Inventory" not in fields:
         return None
-    return msgspec.convert({name: _cut(value) for name, value in dict(fields["Inventory"]).items()}, Inventory)
+    given = dict(fields["Inventory"])
+    if findings := dict(given.pop("Findings", {})):
+        findings["Misplaced"] = _line(findings.get("Misplaced", ""), LONGEST_FINDING)
+        findings["Contents"] = _cut(findings.get("Contents", {}))
+    cut = {name: _cut(value) for name, value in given.items()}
+    return msgspec.convert(cut | {"Findings": findings or None}, Inventory)
+
+
+def as_taken(inventory: Inventory | None, service: Service | None) -> Inventory | None:
+    """Leave out the findings unless the servers take them."""
+    if inventory is None or (service is not None and service.takes_findings):
+        return inventory
+    return replace(inventory, findings=None)
 
 
 def _cut(value: object) -> object:
@@ -58,9 +80,9 @@ def _cut(value: object) -> object:
     return list(map(_line, value[:MOST_LEFT_BEHIND])) if isinstance(value, list) else _line(value)
 
 
-def _line(text: object) -> str:
+def _line(text: object, longest: int = LONGEST_ITEM) -> str:
     line = "".join(letter if letter.isprintable() else " " for letter in str(text))
-    return line.encode()[:LONGEST_ITEM].decode(errors="ignore")
+    return line.encode()[:longest].decode(errors="ignore")
 
 
 def _gist(standing: Standing) -> tuple[object, ...]:
@@ -97,8 +119,9 @@ async def keep_reporting_inventory(run: Run, reports: ServiceReports, listed: Ca
     clock, sent, sent_at = asyncio.get_running_loop().time, None, -math.inf
     while True:
         run.inventory_changed.clear()
-        row, wanted = listed(), run.inventory
+        row = listed()
         service = row.service if row is not None and row.run_id == run.id else None
+        wanted = as_taken(run.inventory, service)
         if wanted is None or service is None or not service.takes_inventory or service.inventory == wanted:
             await run.inventory_changed.wait()
         elif sent == wanted and clock() < sent_at + REWORDED_SECONDS:

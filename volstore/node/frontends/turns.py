@@ -61,6 +61,8 @@ class Run:
     - `uses_turn` says that the run has taken its turn up. A run that is about to exit is offered a turn too.
     - `has_cgroup` says that the command runs in a cgroup, so that none of its processes can outlast the run.
     - `expects_pauses` says that the run excuses its health check during a backup's pause, which 0.3.0 doesn't.
+    - `is_job` says that the run is one-off: its unit, if it has one, has neither `Type=notify` nor a `Restart`.
+    - `has_barrier` says that the run itself stops the containers that an earlier turn has left (run/barrier.py).
     - `problem` says why the run isn't in the queue yet, and `refusal` says why it never will be.
     """
 
@@ -74,6 +76,8 @@ class Run:
     problem: str = ""
     refusal: str = ""
     expects_pauses: bool = False
+    is_job: bool = False
+    has_barrier: bool = False
     standing: Standing = field(default_factory=Standing)
     standing_changed: asyncio.Event = field(default_factory=asyncio.Event)
     inventory: Inventory | None = None
@@ -199,9 +203,10 @@ class ServiceTurns:
         if service is not None:
             await self._say_blocked(run, service, why, now)
         details = {"Turn": turn, "Adopt": run.adopted, "Relief": None if service is None else service.relief}
-        details |= {"InPlace": run.in_place, "TakesStanding": True}
+        details |= {"InPlace": run.in_place, "TakesStanding": True, "IsService": not run.is_job}
         if service is not None:
-            details |= {"State": service.state, "Images": service.images}
+            details |= {"State": service.state, "Images": service.images, "Mounted": service.mounted}
+            details["Contents"] = service.contents
         if why == NOT_ANSWERED:
             run.kept_since = min(run.kept_since, now)
             return Update("waits", why) if now - run.kept_since >= 1 else None
@@ -278,7 +283,7 @@ class ServiceTurns:
                 return why
             if not run.has_cgroup and (holds or (row is not None and row.state == "waiting")):
                 return why
-        elif (is_parked or (claims and run.key in self._unfinished)) and await self._is_in_container(run):
+        elif (is_parked or (claims and run.key in self._unfinished)) and await self._must_wait_for_container(run):
             return f"a container still has {run.wanted.volume} on this host"
         if row is not None and not is_parked:
             if row.state == "waiting":
@@ -335,6 +340,9 @@ class ServiceTurns:
         paths = (self._reconciler.paths.target(found.key, found.claim.allocation_id) for found in claims)
         return [path for path in paths if self._reconciler.table().at(path)]
 
+    async def _must_wait_for_container(self, run: Run) -> bool:
+        return not run.has_barrier and await self._is_in_container(run)
+
     async def _is_in_container(self, run: Run) -> bool:
         """Return whether a container has mounted one of the run's volumes. The container of a killed `docker run` goes
         on running, and may be the service itself. A container that merely sees the host's mounts doesn't count."""
@@ -353,7 +361,7 @@ class ServiceTurns:
         run.look_again = run.look_again or _AGAIN_SECONDS
         if now >= run.quiet_until:
             run.quiet_until = now + _AGAIN_SECONDS
-            if run.has_turn or not await self._is_in_container(run):
+            if run.has_turn or not await self._must_wait_for_container(run):
                 await self._reports.attempt(run.key, KEPT)
 
     async def _say_blocked(self, run: Run, service: Service, why: str, now: float) -> None:

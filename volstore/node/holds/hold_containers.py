@@ -48,11 +48,6 @@ async def kill(hold: Hold) -> bool:
         deadline = clock() + _DYING_SECONDS
         while any(each.lives for each in found) and clock() < deadline:  # noqa: ASYNC110
             await asyncio.sleep(_LOOK_SECONDS)
-    if hold.project is not None:
-        try:
-            compose.keep_down(hold.project)
-        except OSError as error:  # The volume must leave anyway. A waiting run stops such containers.
-            log.warning("containers_may_return", volume=hold.key.volume, reason=str(error))
     return bool(found)
 
 
