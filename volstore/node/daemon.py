@@ -49,6 +49,7 @@ from volstore.node.holds.hold_paths import HoldPaths
 from volstore.node.holds.hold_store import HoldStore
 from volstore.node.holds.hold_table import HoldTable
 from volstore.node.holds.holds import Holds
+from volstore.node.holds.left_containers import LeftContainers
 from volstore.node.holds.refused import RefusalKeeper
 from volstore.node.holds.stopping import Stopping
 from volstore.node.host import state_dir
@@ -189,8 +190,9 @@ async def _parts(node: _Node) -> list[Part]:
     claiming = Claiming(registry, allocations, lambda: registration.problem, used_names)
     mounting = Mounting(reconciler, claiming, unmounts, hold_table.wanted_by, expansions.is_growing)
     hold_store = HoldStore(settings.state_dir / "holds")
-    holds = Holds(reconciler, mounting, claiming, hold_table, hold_store, HoldPaths(host), boot_id)
-    refused = RefusalKeeper(reconciler, registry, claiming, mounting, settings.state_dir, boot_id)
+    left = LeftContainers(settings.state_dir / "left-containers.json")
+    holds = Holds(reconciler, mounting, claiming, hold_table, hold_store, HoldPaths(host), boot_id, left)
+    refused = RefusalKeeper(reconciler, registry, claiming, mounting, settings.state_dir, boot_id, left)
     unfinished = UnfinishedServices(settings.socket.parent / "unfinished")
     standbys = LocalStandbys(reconciler, registry, holds, mounting, refused, unfinished, boot_id)
     pauses = Pauses(node_id, pause_notes.directory_of(settings.socket))

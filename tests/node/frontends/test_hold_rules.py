@@ -43,6 +43,7 @@ def holds(*, taken="", cut_off=False, closed="", stays=True, lives=True, shows=T
         Mock(load=lambda: [HOLD]),
         Mock(lives=lambda owner: lives, shows=lambda path, origin: shows),
         "boot",
+        Mock(),
     )
 
 

@@ -10,6 +10,7 @@ import pytest
 from volstore.node.frontends.awaited_failovers import AwaitedFailovers
 from volstore.node.frontends.claiming import RequestFailed, Update
 from volstore.node.holds import hold_starters, refused
+from volstore.node.holds.left_containers import LeftContainers
 from volstore.node.holds.refused import PERMANENT, RefusalKeeper, Use
 from volstore.protocol.refusals import TAKEN
 
@@ -28,7 +29,15 @@ async def test_a_failed_comeback_is_tried_again_unless_somebody_has_unmounted_it
     reconciler = SimpleNamespace(work=object(), news=asyncio.Event().wait)
     registry = SimpleNamespace(identity=SimpleNamespace(id="n1"), known=asyncio.Event())
     claiming = SimpleNamespace(problem=lambda: "", failovers=AwaitedFailovers())
-    keeper = RefusalKeeper(reconciler, registry, claiming, SimpleNamespace(mount=mount), tmp_path, "boot")
+    keeper = RefusalKeeper(
+        reconciler,
+        registry,
+        claiming,
+        SimpleNamespace(mount=mount),
+        tmp_path,
+        "boot",
+        LeftContainers(tmp_path / "left"),
+    )
     use = Use(PERMANENT, "/srv/db", "default", "db1")
     keeper.note(use, RequestFailed("the fence of this node has ended the mount"))
     keeper.succeeded(use)  # This makes it due at once.
@@ -61,7 +70,7 @@ async def test_a_container_stands_by_until_its_volume_stays_free_or_its_holder_i
         holders, is_lost = answers.pop(0)
         return SimpleNamespace(holders=holders, holder_is_lost=is_lost)
 
-    async def refused_containers(engine, name):
+    async def refused_containers(engine, name, but):
         return ["db"]
 
     async def start_containers(engine, names):
@@ -81,8 +90,10 @@ async def test_a_container_stands_by_until_its_volume_stays_free_or_its_holder_i
         SimpleNamespace(identity=SimpleNamespace(id="n1"), known=known, done=send),
         SimpleNamespace(problem=lambda: "", failovers=AwaitedFailovers(), summary=summary),
     )
-    RefusalKeeper(*parts, None, tmp_path, "boot").note(use, refusal)
-    keeper = RefusalKeeper(*parts, None, tmp_path, "boot")  # The node agent has restarted.
+    RefusalKeeper(*parts, None, tmp_path, "boot", LeftContainers(tmp_path / "left")).note(use, refusal)
+    keeper = RefusalKeeper(
+        *parts, None, tmp_path, "boot", LeftContainers(tmp_path / "left")
+    )  # The node agent has restarted.
     running = asyncio.create_task(keeper.run())
     try:
         await asyncio.wait_for(done.wait(), 60)

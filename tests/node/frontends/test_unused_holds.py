@@ -21,7 +21,14 @@ def hold(id, **fields):
 def holds_of(*stored):
     """Returns them, and a function that tells them a search's result and returns the IDs that are left."""
     holds = Holds(
-        mock.Mock(), mock.Mock(), mock.Mock(), HoldTable(), mock.Mock(load=lambda: stored), HoldPaths(None), "boot"
+        mock.Mock(),
+        mock.Mock(),
+        mock.Mock(),
+        HoldTable(),
+        mock.Mock(load=lambda: stored),
+        HoldPaths(None),
+        "boot",
+        mock.Mock(),
     )
     began = asyncio.get_running_loop().time()
 

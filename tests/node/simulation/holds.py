@@ -27,6 +27,7 @@ from volstore.node.holds.hold_store import CONTAINER, FSTAB, RUN, Hold, HoldKey
 from volstore.node.holds.hold_table import HoldTable
 from volstore.node.holds.hold_users import Process
 from volstore.node.holds.holds import Holds
+from volstore.node.holds.left_containers import LeftContainers
 from volstore.node.host.host import HostRefused
 from volstore.node.host.users import OtherUse
 from volstore.node.reconcile.paths import VolumeKey
@@ -236,7 +237,9 @@ class HoldsWorld(World):
         claiming = Claiming(requests, allocations, lambda: "")
         unmounts = Unmounts(Path("/nonexistent"), allocations)  # it is for mounts with a path
         site.mounting = Mounting(agent, claiming, unmounts, table.wanted_by, lambda key: False)
-        site.holds = Holds(agent, site.mounting, claiming, table, Files(site), paths, boot_id)
+        site.holds = Holds(
+            agent, site.mounting, claiming, table, Files(site), paths, boot_id, LeftContainers(Path("/nonexistent"))
+        )
         await self.run_parts(computer, agent, site.mounting, site.holds)
 
     def kill_agent(self, computer: Computer) -> None:

@@ -51,6 +51,46 @@ def _record_of_member(project: Project, container_id: str) -> dict[str, Any] | N
     return None
 
 
+class Armed(NamedTuple):
+    """A container that Docker brings back when it starts. `folder` has the container's record, `started` is the date
+    of the container's last start, and `volumes` are those that the container gets from volstore's driver."""
+
+    folder: str
+    started: str
+    volumes: tuple[str, ...]
+
+    @property
+    def id(self) -> str:
+        return Path(self.folder).name
+
+    @property
+    def is_unchanged(self) -> bool:
+        """Whether the container still exists, and hasn't been started again."""
+        try:
+            return bool(json.loads(Path(self.folder, _RECORD).read_bytes())["State"]["StartedAt"] == self.started)
+        except (OSError, ValueError, LookupError):
+            return False
+
+
+def armed(project: Project) -> list[Armed]:
+    """Return the project's containers that have a restart policy and a volume of volstore's driver, and that nobody
+    has stopped."""
+    found = []
+    for folder in (file.parent for file in Path(project.records).glob(f"*/{_RECORD}")):
+        if (record := _record_of_member(project, folder.name)) is not None:
+            with contextlib.suppress(OSError, ValueError, LookupError):  # The container is being removed.
+                policy = json.loads((folder / "hostconfig.json").read_bytes())["RestartPolicy"]["Name"]
+                mounts = (record["MountPoints"] or {}).values()
+                volumes = tuple(mount["Name"] for mount in mounts if mount.get("Driver") == "volstore")
+                if (
+                    volumes
+                    and policy not in ("", "no")
+                    and (policy == "always" or not record["HasBeenManuallyStopped"])
+                ):
+                    found.append(Armed(str(folder), record["State"]["StartedAt"], volumes))
+    return found
+
+
 def running(project: Project | None, *places: Place, known: Collection[Container] = ()) -> list[Running]:
     """Return the running containers that belong to the project, or use any of the places. The containers in `known`
     count in any case."""

@@ -14,6 +14,7 @@ import re
 import shlex
 import signal
 import time
+from collections.abc import Collection
 from datetime import datetime
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -70,14 +71,23 @@ def _docker_runs() -> bool:
     return Path("/run/docker.pid").exists()
 
 
-async def refused_containers(engine: str, volume_name: str) -> list[str]:
-    """Return the names of the volume's containers that are down although their restart policy wants them running.
-    Raises NotAnswered."""
+async def is_docker_starting() -> bool:
+    """Return whether Docker is still applying its restart policies. If systemd doesn't answer, that is assumed."""
+    try:
+        return (await _output("systemctl", "show", "--value", "-p", "ActiveState", "docker")).strip() == "activating"
+    except NotAnswered:
+        return True
+
+
+async def refused_containers(engine: str, volume_name: str, but: Collection[str] = ()) -> list[str]:
+    """Return the names of the volume's containers that are down although their restart policy wants them running,
+    except those with the IDs in `but`. Raises NotAnswered."""
     if engine == DOCKER and not _docker_runs():
         # Connecting to Docker's socket would start a Docker that somebody has stopped. When Docker starts, it tries its
         # containers itself.
         return []
-    ids = (await _output(engine, "ps", "--all", "--quiet", "--filter", f"volume={volume_name}")).split()
+    listed = await _output(engine, "ps", "--all", "--quiet", "--no-trunc", "--filter", f"volume={volume_name}")
+    ids = [id for id in listed.split() if id not in but]
     found = await _inspected(engine, _FACTS, ids) if ids else []
     return sorted(name.lstrip("/") for name, *facts in found if should_run(engine, *facts, booted=_boot_time()))
 

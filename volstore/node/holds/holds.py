@@ -37,6 +37,7 @@ from volstore.node.holds.hold_paths import HoldPaths
 from volstore.node.holds.hold_store import CONTAINER, FSTAB, RUN, Hold, HoldKey, HoldStore
 from volstore.node.holds.hold_table import HoldTable
 from volstore.node.holds.hold_users import Process
+from volstore.node.holds.left_containers import LeftContainers
 from volstore.node.host.host import HostRefused
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import DONE
@@ -92,6 +93,7 @@ class Holds:
         store: HoldStore,
         paths: HoldPaths,
         boot_id: str,
+        left: LeftContainers,
     ) -> None:
         self._reconciler = reconciler
         self._mounting = mounting
@@ -101,6 +103,7 @@ class Holds:
         self._store = store
         self._paths = paths
         self._boot_id = boot_id
+        self._left = left
         self._changed, self._ready, self._to_search = asyncio.Event(), asyncio.Event(), asyncio.Event()
         self._shared = HoldClaims(mounting, claiming, self._table.is_used, self._changed.set)
         self.name_users = self._shared.name_users
@@ -161,6 +164,11 @@ class Holds:
         """Return whether a container has mounted one of these targets on purpose. `paths` are where the host shows the
         targets, or has shown them. Raises OSError."""
         return await self._paths.in_containers(targets, paths)
+
+    async def has_left_containers(self, volume_name: str) -> bool:
+        """Return whether a service has left containers that mount this volume (left_containers.py)."""
+        await self._ready.wait()
+        return bool(self._left.of(volume_name))
 
     def problem_of(self, hold: Hold) -> str:
         """Return why the hold's path can't be unmounted, or ""."""
@@ -623,6 +631,7 @@ class Holds:
 
     def _forget(self, hold: Hold) -> None:
         log.info("hold_ended", kind=hold.key.kind, id=hold.key.id, volume=hold.key.volume)
+        self._left.note(hold)
         # The run's processes were killed, and its cgroup can be removed only after they have exited.
         if hold.cgroup and not self._paths.lives(hold.owner):
             asyncio.get_running_loop().call_later(LOOK_SECONDS, remove_cgroup, Path(hold.cgroup))

@@ -29,6 +29,7 @@ from volstore.linux.engines.containers import DOCKER, PODMAN
 from volstore.node.frontends.claiming import Claiming, RequestFailed, WantedMount
 from volstore.node.frontends.mounting import Mounting
 from volstore.node.holds import hold_starters
+from volstore.node.holds.left_containers import LeftContainers
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import RegistryUnavailable
@@ -107,12 +108,14 @@ class RefusalKeeper:
         mounting: Mounting,
         state_dir: Path,
         boot_id: str,
+        left: LeftContainers,
     ) -> None:
         self._reconciler = reconciler
         self._registry = registry
         self._claiming = claiming
         self._mounting = mounting
         self._file = state_dir / "refused.json"
+        self._left = left
         self._boot_id = boot_id
         self._clock = asyncio.get_running_loop().time
         self._refusals = self._load()
@@ -273,7 +276,7 @@ class RefusalKeeper:
 
     async def _kept_down(self, use: Use) -> list[str]:
         if use.starter in (DOCKER, PODMAN):
-            return await hold_starters.refused_containers(use.starter, use.name)
+            return await hold_starters.refused_containers(use.starter, use.name, self._left.of(use.name))
         if use.starter in (SYSTEMD, RUN) and use.name:
             return await hold_starters.refused_units(use.name)
         return [use.name or use.volume] if use.starter == PERMANENT else []

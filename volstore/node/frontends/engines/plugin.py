@@ -22,7 +22,7 @@ from volstore.node.frontends.engines import listener
 from volstore.node.frontends.engines.listener import EngineRequest, Listening, NoAnswer
 from volstore.node.frontends.engines.names import VolumeNames, VolumeOrder
 from volstore.node.frontends.used_names import UsedNames
-from volstore.node.holds import hold_users
+from volstore.node.holds import hold_starters, hold_users
 from volstore.node.holds.hold_store import CONTAINER, HoldKey
 from volstore.node.holds.holds import Holds
 from volstore.node.holds.refused import OTHER, RefusalKeeper, Use
@@ -333,6 +333,9 @@ class VolumePlugin:
     async def _hold(self, request: EngineRequest, body: _Body, answered: asyncio.Event) -> str | RequestFailed:
         """Take the hold, and return the volume's directory or the failure. If the engine has stopped waiting, end the
         hold again but keep the volume mounted for its next try."""
+        has_left = not request.by_podman and await self._holds.has_left_containers(body.name)
+        if has_left and await hold_starters.is_docker_starting():
+            return RequestFailed("a container of a service may ask for it, and only volstore run starts a service")
         volume = self._volume_of(body.name)
         order = self._names.ordered(volume) or self._names.being_created(volume)
         if order is None and volume == body.name and volume not in self._names and not request.by_podman:
