@@ -144,7 +144,7 @@ nightly: $(READY)
 	$(BIN)/python -m tests.bench.large_state
 	FUZZ=100 $(BIN)/python -m pytest tests/http/server/test_fuzz.py -k refused_body
 	$(MAKE) test-machines LAB_DEBIAN=12 ARGS=--resume
-	$(MAKE) test-hosts LAB_DEBIAN=13
+	LAB_SEEDS=1-30 $(MAKE) test-hosts LAB_DEBIAN=13
 	$(MAKE) test-machines LAB_DEBIAN=13 ARGS=--resume
 	$(MAKE) year LAB_DEBIAN=12
 	$(MAKE) year LAB_DEBIAN=13

@@ -513,8 +513,41 @@ def test_a_container_is_frozen_after_a_pause_and_killed_after_a_fence(host, serv
     assert service.log() == ["starts"]
 
 
-def test_a_container_gets_the_whole_stop_timeout(host, service):
+@pytest.mark.parametrize("of_project", [False, True])
+def test_a_container_gets_the_whole_stop_timeout(host, service, of_project):
     command = service.container("docker", "-d --rm").replace("echo stops", "sleep 11; echo stops")
-    service.start(command, f"{service.path} --stop-timeout 30s")
+    if of_project:
+        command = service.compose("up")
+        host.sh(f"sed -i 's/echo stops/sleep 11; &/' /root/{service.name}.yaml")
+    service.start(command, f"{service.path} --stop-timeout 20s")
     host.sh(f"systemctl stop {service.name}")
     assert service.log() == ["starts", "stops"]
+
+
+def test_a_project_that_names_its_volume_starts_only_in_its_turn_after_a_power_cut(lab):
+    lab.start_server()
+    (host,) = lab.nodes("a")
+    host.engine("docker")
+    install_compose(host)
+    service = Service(host)
+    service.files = service.files.parent
+    lab.register("main")
+    writer = {"image": "bb", "network_mode": "none", "restart": "unless-stopped", "volumes": [f"{service.name}:/data"]}
+    project = {"services": {"writer": writer | {"command": ["sh", "-c", WRITER]}}}
+    host.write("/root/compose.yaml", json.dumps(project | {"volumes": {service.name: {"external": True}}}))
+    host.sh("systemctl enable docker; cd /root; volstore service install main /srv/main -- docker compose up")
+    service.writes()
+    holds = "cat /var/lib/volstore/node/holds/*"
+    until(lambda: '"project":["root"' in host.sh(holds), "the node agent knows the project")
+    host.sh(f"docker run -d --name browser --restart always --network none -v {service.name}:/data bb sleep 600")
+
+    host.power_cut()
+    lab.volstore("service", "stop", "--detach", "main")
+    for _ in range(2):
+        host.boot()
+        until(lambda: host.sh("docker ps -qf name=browser"), "the other user of the volume is back")
+        assert service.log() == ["starts"]
+    host.sh("volstore service start main")
+    service.writes()
+    host.sh("systemctl restart docker")
+    service.writes()

@@ -126,8 +126,36 @@ def test_slips_in_a_containers_mounts_are_named_and_lose_no_data(lab):
     assert "its command differs from the holder's" in installs(b, "/srv/typo:/pg/data")
     assert "its command differs from the holder's" in problems()
     assert a.run("volstore volume move db b").returncode
-    until(lambda: "doesn't mount volume db" in problems() and a.sh("docker ps -q"), "the service is back on a")
+    until(lambda: "lack volume db" in problems() and a.sh("docker ps -q"), "the service is back on a")
     assert "Warning" not in installs(b, "/srv/db:/pg/data")
     assert "untried-standby" in str(lab.api("GET", "/v1/volume/csi/db/problems?notices=true"))
     a.sh("volstore volume move db b")
     assert "untried-standby" not in str(lab.api("GET", "/v1/volume/csi/db/problems?notices=true"))
+
+    # The standby binds the volume one folder too high, so the image's own volume would stand in for the data.
+    installs(a, "/srv/db:/pg")
+    assert b.run("volstore service move db a").returncode
+    until(lambda: "lack volume db" in problems() and b.sh("docker ps -q"), "the service is back on b")
+
+
+def test_a_script_that_misses_the_last_holders_volume_gives_the_turn_up_until_it_is_mended(lab):
+    lab.start_server()
+    a, b = lab.nodes("a", "b")
+    lab.register("db")
+    a.engine("docker")
+    a.sh("docker save bb -o /srv/shared/bb.tar")
+    b.sh("systemctl start docker; docker load -i /srv/shared/bb.tar")
+
+    def installs(host, source):
+        host.write(
+            "/root/db", f"#!/bin/sh\nexec docker run --rm --init --network none -v {source}:/d bb sleep 600", "755"
+        )
+        host.sh("cd /; volstore service install db /srv/db -- /root/db")
+
+    installs(a, "/srv/db")
+    installs(b, "/srv/typo")
+    assert a.run("volstore service move db b").returncode
+    until(lambda: "lack volume db" in a.sh("volstore service status db") and a.sh("docker ps -q"), "a has it back")
+    assert b.sh("docker ps -q") == ""
+    installs(b, "/srv/db")
+    a.sh("volstore service move db b")

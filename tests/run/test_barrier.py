@@ -63,11 +63,18 @@ def test_the_engines_of_a_script_are_found_in_its_text(monkeypatch, tmp_path, sc
 @pytest.mark.parametrize(
     ("script", "expected"),
     [
-        ("set -e\ndocker run -e 'A=b c' pg:17 sh -c \"$X\"\nexec podman run web", True),
-        ("docker run pg\ndocker run $IMAGE", False),
-        ("docker start db", False),
-        ("docker run -e 'A", False),
+        ("set -e\ndocker run -e 'A=b c' pg:17 sh -c \"$X\"\nexec podman run web", ["pg:17", "web"]),
+        ("docker network create n\ndocker volume create v\ndocker run pg", ["pg"]),
+        ("docker run pg\ndocker run $IMAGE", None),
+        ("docker start db", None),
+        ("docker compose up", None),
+        ("docker run -e 'A", None),
+        ("mydb /srv/db", []),
     ],
 )
 def test_a_script_leaves_a_doubt_unless_it_spells_out_each_image(script, expected):
-    assert clients.spells_out_images(script) is expected
+    assert clients.images_in(script, []) == expected
+
+
+def test_the_images_of_a_project_that_has_run_leave_no_doubt():
+    assert clients.images_in("docker run migrate\nexec docker-compose up", ["pg"]) == ["migrate", "pg"]

@@ -21,7 +21,13 @@ from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.other_disks import telling_of_binned_volumes
 from volstore.core.acl.callers import Rights, may_mount
 from volstore.core.standbys.commands import JoinQueue, JoinQueueAsJob, JoinQueueWithOthers, LeaveQueue, MoveVolume
-from volstore.core.standbys.inventories import ReportFindings, ReportInventory, difference, has_other_command
+from volstore.core.standbys.inventories import (
+    ReportFindings,
+    ReportInventory,
+    command_key,
+    difference,
+    has_other_command,
+)
 from volstore.core.standbys.queue import volumes_of
 from volstore.core.standbys.rows import (
     CALLED,
@@ -179,6 +185,7 @@ def service_work(state: State, row: Standby) -> work.Service | None:
     findings = work.Findings(**asdict(row.findings)) if isinstance(row, CheckedStandby) else None
     return work.Service(
         command_differs=has_other_command(state, row),
+        command_key=command_key(state, service.key),
         contents=service.contents if isinstance(service, CheckedService) else {},
         failures=recent_failures(state, service, now),
         images=service.images,

@@ -10,10 +10,12 @@ import click
 from volstore.cli.attachments.standbys import MOVE_WAIT, move_service, show_standbys
 from volstore.cli.attachments.units import install, uninstall
 from volstore.cli.service_table import COLUMNS
+from volstore.cli.volumes.overview import read_overview, show_holders
 from volstore.cli_common.arguments import Duration, Group, complete_volume, connected, output_options
-from volstore.cli_common.output import Failed, Form, complain, echo, failing, fields, printable
+from volstore.cli_common.output import Failed, Form, complain, echo, failing, fields
 from volstore.cli_common.verbs import add_list
 from volstore.client import SyncClient, segment
+from volstore.common.text import printable
 from volstore.protocol.service_states import MAINTENANCE, RUNNING, STOPPED
 
 _LOOK_SECONDS, _TELL_SECONDS = 0.2, 2.0
@@ -56,6 +58,7 @@ def status(client: SyncClient, volume_id: str, form: Form) -> None:
     shown = [(name, cell(found)) for name, cell in COLUMNS.items() if name != "Standbys"]
     more = [("Further volumes", ", ".join(found["OtherVolumeIDs"])), ("Waits for", found.get("WaitsFor"))]
     fields(shown + [(name, value) for name, value in more if value])
+    show_holders(read_overview(client, found["VolumeID"], found["Namespace"]))
     show_standbys(client, {"ID": found["VolumeID"], "Namespace": found["Namespace"]})
     for problem in problems:
         echo(f"\n{problem.get('Weight', 'problem').capitalize()}: {printable(problem['Text'])}")

@@ -237,12 +237,14 @@ class Service(Message, frozen=True, kw_only=True):
       not `takes_findings`.
     - `state` is what the owner has set (service_states.py).
     - `images` is the last `Inventory.used` of a holder, and `mounted` are the volumes that its containers had.
-    - `command_differs` says that this node's command isn't the holder's.
+    - `command_differs` says that this node's command isn't the holder's. `command_key` is the key for
+      `Findings.command`, and only the service's nodes are told it.
     - `contents` has the `Findings.contents` of the holders so far. Each host reports an image under the ID found here,
       because Docker's two image stores give one image different IDs.
     """
 
     command_differs: bool = False
+    command_key: str = ""
     contents: dict[str, str] = {}
     failures: int = 0
     images: dict[str, str] = {}

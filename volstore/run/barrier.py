@@ -14,6 +14,7 @@ import asyncio
 import contextlib
 import os
 import re
+import shlex
 import time
 import uuid
 from collections.abc import Collection, Sequence
@@ -69,11 +70,11 @@ class Barrier:
                 break
         if each.container in self._clients.values() or not news.is_service:
             return each.container in self._clients.values()
-        names = [*news.own_images, *news.holders_images, *news.used]
-        is_in_doubt = bool(self.engines_named) and (is_suspect or not (names or clients.spells_out_images(self._text)))
-        if self.engines_named and not news.own_images:  # A script names its images somewhere.
-            names += re.findall(r"[\w.-]+", self._text)
-        known = {*map(images.bare_name, names), *news.holders_images.values(), *news.images.values()} - {""}
+        seen = [*news.own_images, *news.holders_images, *news.used]
+        is_plain = news.own_images and not self._service.on_start
+        named = news.own_images if is_plain else clients.images_in(self._text, seen)
+        ids = (*news.holders_images.values(), *news.images.values(), *news.contents.values())
+        known, is_in_doubt = {*map(images.bare_name, (*seen, *(named or ()))), *ids} - {""}, is_suspect or named is None
         return not decisions.is_companion(images.bare_name(each.image), each.image_id, known, is_in_doubt=is_in_doubt)
 
     async def find_named(
@@ -83,12 +84,14 @@ class Barrier:
         clients are looked for in `cgroup`. `suspects` came just before a script's success. Raises OSError."""
         for words in clients.running_in(cgroup) - self._clients.keys():
             self._clients[words] = None
-            self._text += "\n" + " ".join(words)
+            self._text += "\n" + shlex.join(words)
         if self._label and self._engines.is_there(engine := self._engines.own):
             own.named.update(started := await self._engines.listed(engine, f"--filter=label={self._label}"))
             self._label = "" if started else self._label
         is_asked_for = any(clients.volume_named_in(words, self._service.paths) for words in self._clients)
-        if not (is_asked_for or (self._news.is_service and (self.engines_named or self._news.holders_images))):
+        if not (
+            is_asked_for or (self._news.is_service and (self.engines_named or self._news.holders_images or suspects))
+        ):
             return
         found = {each.container for each in own.other_writers()}
         new = await self._engines.inspect(found - self._writers.keys())

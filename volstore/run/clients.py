@@ -18,7 +18,8 @@ from volstore.run.service import Service
 _SOURCE = re.compile(r"(?:^| )(?:-[ditPq]*v[ =]?|--volume[ =]|--mount[ =](?:\S*,)?(?:src|source)=)([\w.-]+)")
 _NAME = re.compile(r" --name[ =](\S+)")
 _POLICY = re.compile(r" --restart[ =](always|unless-stopped|on-failure)")
-_STARTS = re.compile(r"(?<![\w.-])(docker|podman)(?:-compose|[\s\"'}].*?\b(?:run|start|create|compose))\b", re.I)
+_VERB = r"\b(?:run|start|(?<!network )(?<!volume )create|compose)"
+_STARTS = re.compile(rf"(?<![\w.-])(docker|podman)(?:-compose|[\s\"'}}].*?{_VERB})\b", re.I)
 _MOST_SCRIPTS, _LONGEST_SCRIPT = 16, 1 << 16
 
 
@@ -72,13 +73,20 @@ def engines_in(text: str) -> set[str]:
     return {name.lower() for name in _STARTS.findall(text)}
 
 
-def spells_out_images(text: str) -> bool:
-    """Return whether each start of a container in a script is a `docker run` or `podman run` with a literal image."""
-    try:
-        lines = [shlex.split(text[start.start() :].partition("\n")[0]) for start in _STARTS.finditer(text)]
-    except ValueError:  # A quote is open.
-        return False
-    return all(re.fullmatch(r"[\w./:@-]+", "".join(images.named_in(words))) for words in lines)
+def images_in(text: str, of_project: Sequence[str]) -> list[str] | None:
+    """Return the images that a script starts, or None if it doesn't spell them all out. `of_project` stands for what
+    Compose starts, and is empty if that isn't known."""
+    found: list[str] = []
+    for start in _STARTS.finditer(text):
+        try:
+            words = shlex.split(text[start.start() :].partition("\n")[0])
+        except ValueError:  # A quote is open.
+            return None
+        named = of_project if start[0].endswith("compose") else images.named_in(words)
+        if not named or not all(re.fullmatch(r"[\w./:@-]+", name) for name in named):
+            return None
+        found += named
+    return found
 
 
 def running_in(cgroup: Path | None) -> set[tuple[str, ...]]:

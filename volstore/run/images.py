@@ -34,9 +34,14 @@ def from_image_on(command: Sequence[str]) -> list[str]:
     return []
 
 
+def short_name(name: str) -> str:
+    """Leave out what podman adds to an image's name."""
+    return re.sub(r"^(localhost|docker\.io(/library)?)/|:latest$", "", name)
+
+
 def repository(name: str) -> str:
-    """Leave out the version, and what podman puts before a short name."""
-    return re.sub(r"^(localhost|docker\.io(/library)?)/|(:[^/@]*)?(@.*)?$", "", name)
+    """Leave out the version too."""
+    return re.sub(r"(:[^/@]*)?(@.*)?$", "", short_name(name))
 
 
 def bare_name(name: str) -> str:

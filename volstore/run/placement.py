@@ -15,11 +15,12 @@ Points = Mapping[Container, Mapping[str, str]]
 
 
 class Verdict(NamedTuple):
-    """`misplaced` and `would_delete` are as in protocol/work.py. `unmounted` are the volumes that no container has."""
+    """`misplaced` and `would_delete` are as in protocol/work.py. `lacking` are the volumes that no container has, or
+    that a local volume hides."""
 
     misplaced: str = ""
     would_delete: bool = False
-    unmounted: Sequence[str] = ()
+    lacking: Sequence[str] = ()
 
 
 def judge(paths: Mapping[str, str], found: Sequence[Facts], points: Points) -> Verdict | None:
@@ -34,7 +35,7 @@ def judge(paths: Mapping[str, str], found: Sequence[Facts], points: Points) -> V
             if str(target) not in shown and (above := [shown[str(at)] for at in target.parents if str(at) in shown]):
                 text = f"a local volume hides volume {above[0]} at {target} in the container {each.name}"
                 is_unnamed = re.fullmatch("[0-9a-f]{64}", mount["Name"]) is not None
-                return Verdict(text + _cure(each, str(target)), each.is_removed and is_unnamed)
+                return Verdict(text + _cure(each, str(target)), each.is_removed and is_unnamed, above[:1])
     mounted = {volume for shown in points.values() for volume in shown.values()}
     unmounted = [
         id for id, path in paths.items() if id not in mounted and not any(_asks(one, id, path) for one in found)

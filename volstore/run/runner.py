@@ -153,7 +153,7 @@ class Runner:
                     raise Failed("Error: --volume and --address need a node agent of 0.3.0 or later: restart it")
                 news.frozen, news.is_service = line.get("Frozen", {}), line.get("IsService", news.is_service)
                 news.is_queued, news.state = True, line.get("State", news.state)
-                news.holders_images = line.get("Images", news.holders_images)
+                news.holders_images, news.key = line.get("Images", news.holders_images), line.get("Key", news.key)
                 news.mounted, news.contents = line.get("Mounted", news.mounted), line.get("Contents", news.contents)
                 if line.get("Turn", news.turn) != news.turn:
                     continue  # This line is about an earlier turn, which has ended.

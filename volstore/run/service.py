@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
+import json
 import os
 import re
 import signal
@@ -60,10 +61,13 @@ class Service:
     is_stop_time_given: bool = False
     may_differ: bool = False
 
-    def digest(self) -> str:
-        """Return a digest of the command. It is slow and salted, because the command may contain a password."""
-        salt, words = os.fsencode(f"{self.namespace}/{self.volume}"), os.fsencode("\0".join(self.command))
-        return hashlib.scrypt(words, salt=salt, n=1 << 14, r=8, p=1, dklen=16).hex()
+    def digest(self, key: str) -> str:
+        """Return a digest of what must be alike on all hosts; addresses are compared on their own. The digest is keyed
+        and slow, because the command may contain a password."""
+        user, check = self.user and self.user.variables.get("USER"), self.health and self.health.command
+        options = user, self.stop_signal.name, self.stop_seconds, check, self.on_start, self.on_stop
+        words = json.dumps([sorted(self.paths.items()), self.command, options]).encode()
+        return hashlib.scrypt(words, salt=key.encode(), n=1 << 14, r=8, p=1, dklen=16).hex()
 
     @property
     def volume(self) -> str:
@@ -132,6 +136,8 @@ class News:
         """An obstacle that counts only between turns: the program that has vanished from this host."""
         self.unfit = ""
         """An obstacle that lasts as long as this run: its container has lacked one of the volumes in `mounted`."""
+        self.key = ""
+        """The servers' key for the digest of the command, or "" if they compare no commands."""
         self.mounted: Sequence[str] = ()
         """The volumes that the last holder's containers had."""
         self.project: Project | None = None

@@ -38,7 +38,7 @@ class Standing:
         news, verdict = self._news, self._news.verdict or Verdict()
         return {
             "Findings": {
-                "Command": self._digest() if news.is_service else "",
+                "Command": self._digest(news.key) if news.is_service and news.key else "",
                 "Contents": {news.digests[id]: id for id in news.used.values() if id in news.digests},
                 "MayDiffer": self._service.may_differ,
                 "HasServed": not news.unready,

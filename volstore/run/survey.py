@@ -11,14 +11,14 @@ import contextlib
 import math
 import os
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from pathlib import Path
 from typing import Any
 
 from volstore.linux.engines import containers
 from volstore.linux.engines.compose import PROJECT_LABEL, SERVICE_LABEL, Project
 from volstore.linux.engines.containers import DOCKER, Container
-from volstore.run import compose, images, placement
+from volstore.run import clients, compose, images, placement
 from volstore.run.containers import FRESH_SECONDS, ServiceContainers, ticks
 from volstore.run.engines import ASK_SECONDS, Engines, Facts
 from volstore.run.plans import mounts_of
@@ -31,13 +31,16 @@ UP_SECONDS = 1.0
 """A container counts as started once it has run for so many seconds."""
 WORK_SECONDS = 300.0
 """A Compose command of the owner is waited for at most so many seconds, or for --health-start-period."""
+CLIENT_SECONDS = 30.0
+"""A script's `docker run` of an image that is here has started its container after so many seconds."""
 _ROUNDS = 3
 _DIRECTORY_LABEL = "com.docker.compose.project.working_dir"
 
 
 class Survey:
     """Keeps the news about the containers of one turn up to date. `changed` is called when the project has changed,
-    or `find_named` has found a container."""
+    or `find_named` has found a container. The command runs in `cgroup`, and its containers must mount the volumes in
+    `expected`, as the last holder's did."""
 
     def __init__(
         self,
@@ -48,6 +51,8 @@ class Survey:
         directories: Mapping[str, str],
         find_named: Callable[[], Awaitable[None]],
         changed: Callable[[], Awaitable[None]],
+        cgroup: Path | None,
+        expected: Collection[str],
     ) -> None:
         self._service, self._news, self._engines, self._running = service, news, engines, running
         self._find_named, self._changed = find_named, changed
@@ -69,6 +74,9 @@ class Survey:
         self._points: dict[Container, dict[str, str]] = {}
         self._is_single = bool(images.named_in(service.command))
         """Whether the command is a `docker run` or `podman run`."""
+        self._cgroup, self._expected = cgroup, sorted(expected)
+        self._clients: dict[tuple[str, ...], float] = {}
+        self._found_at = -math.inf
         self._directory = ""
         self.renewed_at = -math.inf
         """When somebody last replaced or restarted a container. What a restart policy does doesn't count."""
@@ -80,8 +88,10 @@ class Survey:
 
     @property
     def without_grace(self) -> set[Container]:
-        """The command's containers that have no time to stop of their own, and so get the service's."""
-        return {id for id, each in self._known.items() if not (each.has_own_grace or self._news.project)}
+        """The command's containers that have no time to stop of their own, and so get the service's. A project's
+        containers get that time only if the user has chosen it, because Compose stops them one after the other."""
+        is_left_to_compose = self._news.project and not self._service.is_stop_time_given
+        return {id for id, each in self._known.items() if not (each.has_own_grace or is_left_to_compose)}
 
     async def stop_crashing(self) -> None:
         """Stop the containers that their restart policy keeps bringing back. Between two tries they have no process, so
@@ -103,19 +113,20 @@ class Survey:
             await asyncio.sleep(pause)
             pause = min(pause * 1.25, LOOK_SECONDS)
             await self.look()
+            self._watch_clients()
             if (present := (self._news.project, len(self._running.named))) != told:
                 told = present
                 await self._changed()
 
-    async def until_up(self) -> None:
-        """Wait until the project's containers have started, and none of them crashes. A `docker run` must first
-        show that it has the last holder's volumes."""
-        news, until = self._news, self._clock() + FRESH_SECONDS
-        while self._is_single and news.mounted and self._is_known and self._clock() < until:
-            await self.look()
-            if news.verdict is not None and not news.unfit:
-                break
+    async def until_mounted(self) -> None:
+        """Wait until the containers have the last holder's volumes, but not for a command that is merely slow."""
+        until = self._clock() + FRESH_SECONDS
+        while self._expected and self._is_known and (self._news.unfit or self._clock() < until):
             await asyncio.sleep(UP_SECONDS / 4)
+            await self.look()
+
+    async def until_up(self) -> None:
+        """Wait until the project's containers have started, and none of them crashes."""
         while self._service.compose is not None and self._news.project is not None:
             await self.look()
             if not self._is_known or (self._known and all(map(self._is_up, self._known.values()))):
@@ -253,22 +264,48 @@ class Survey:
                 news.project = news.project._replace(records=str(file.parents[1]))
 
     def _judge(self, found: list[Facts]) -> None:
-        """A script may use a volume itself, and so may a hook or Compose, so no container needs to mount that."""
-        service, news = self._service, self._news
+        """A script may use a volume itself, and so may a hook or Compose, so no container needs to mount that. But a
+        script's first containers must have what the last holder's had."""
+        service, news, now = self._service, self._news, self._clock()
         others = " ".join([service.on_start, service.on_stop, *(service.compose.prefix if service.compose else ())])
         is_plain = (service.compose or self._is_single) and "VOLSTORE_PATH" not in others
+        is_late = now > self._first_until
         paths = {id: path for id, path in service.paths.items() if is_plain and not (path and path in others)}
+        paths |= {id: service.paths[id] for id in self._expected if is_late}
         self._points = {id: shown for id, shown in self._points.items() if id in self._known or not found}
         news.verdict = placement.judge(paths, found, self._points) or news.verdict
-        if news.verdict is None or not self._is_single:
+        if news.verdict is None:
             return
-        news.mounts = {f":{at}": volume for shown in self._points.values() for at, volume in shown.items()}
-        if lacking := [id for id in news.verdict.unmounted if id in news.mounted]:
-            news.used = {}  # The servers must go on comparing with the last holder that had the volume.
-            news.unfit = (
-                f"its container doesn't mount volume {lacking[0]}, which the last holder's did: correct the command "
-                "there, and repeat volstore service install"
-            )
+        places = {f":{at}": id for shown in self._points.values() for at, id in shown.items()}
+        # What a project reports of its mounts doesn't say whether a local volume hid a part of them.
+        lacking = {id for id in news.verdict.lacking if news.project is None or id not in places.values()}
+        self._found_at = now if found else self._found_at
+        if news.project is None and news.is_service:
+            # A script that goes on without containers has needed them only for a while, as for a migration.
+            is_lasting = self._is_single or now - self._found_at < 2 * LOOK_SECONDS
+            news.mounts = {at: id for at, id in places.items() if is_lasting and id not in lacking}
+        self._expected = [id for id in self._expected if id in lacking or not (is_plain or id in places.values())]
+        if self._expected and not is_late:
+            news.used = {}  # The servers must go on comparing with the last holder that had the volumes.
+            if lost := lacking.intersection(self._expected):
+                self._give_up(min(lost))
+
+    def _watch_clients(self) -> None:
+        """Nothing marks the container of a script that mounts no volume, so its client must stand for it."""
+        news, now = self._news, self._clock()
+        running = clients.running_in(self._cgroup) if self._expected and not self._is_single else ()
+        here = {images.short_name(name) for name in news.holders_images if news.images.get(name)}
+        serving = (words for words in running if images.short_name(*images.named_in(words)) in here)
+        self._clients = {words: self._clients.get(words, now) for words in serving}
+        if not self._points and now - min(self._clients.values(), default=now) >= CLIENT_SECONDS:
+            self._give_up(self._expected[0])
+
+    def _give_up(self, volume: str) -> None:
+        self._news.unfit = (
+            f"its containers lack volume {volume}, which the last holder's had: correct the command or the "
+            "script there, and repeat volstore service install"
+        )
+        self._news.wake()
 
     def _stays(self, mount: Mapping[str, Any]) -> bool:
         """Return whether a mount from this host's disks is for data. A single file is a setting or a socket, and a

@@ -81,7 +81,8 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
             complain("Warning: this unit still gets neither PWD nor HOME. For those, uninstall the service first")
         unit.enable(text)
         status, is_former = None, False
-        if unit.runs(command, directory):
+        # A run that has given its turn up tries again only after a restart, and its script may have been mended.
+        if unit.runs(command, directory) and not _findings(socket_path, service, 0, bool).get("IsUnfit"):
             status = _first_news(unit, service)
         elif unit.is_running() and _runs_here(socket_path, service):
             _warn_of_former_command(service)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+from hashlib import blake2b
 
 from msgspec.structs import asdict, astuple, replace
 
@@ -146,6 +147,12 @@ def of_holder(state: State, key: Key) -> rows.Inventory:
 def container_volumes(state: State, key: Key) -> list[Volume]:
     """Return the volumes that the holder's containers get from Docker's driver, and not from `volstore run`."""
     return [volume for id in of_holder(state, key).volumes if (volume := state.volume(key[0], id)) is not None]
+
+
+def command_key(state: State, key: Key) -> str:
+    """Return the key with which the service's hosts make the digest of their commands. It differs between clusters and
+    between services, so that no digest can be looked up or recognized elsewhere."""
+    return blake2b(repr((state.timers.origin, key)).encode(), digest_size=16).hexdigest()
 
 
 def has_other_command(state: State, row: rows.Standby) -> bool:

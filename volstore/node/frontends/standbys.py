@@ -116,9 +116,11 @@ class LocalStandbys:
         run, service = self._connected.get(key := (wanted.namespace, wanted.volume)), self._service_of(key)
         if run is None or run.inventory is None or (found := run.inventory.findings) is None:
             return None
-        is_compared = service is not None and service.inventory == as_taken(run.inventory, service)
+        is_told = service is not None and service.inventory == as_taken(run.inventory, service)
+        is_compared = is_told and service is not None and bool(found.command or not service.command_key)
         differs = service.command_differs if service is not None and is_compared else None
-        return {"IsChecked": found.is_checked, "Misplaced": found.misplaced, "CommandDiffers": differs}
+        verdict = {"IsChecked": found.is_checked, "Misplaced": found.misplaced, "CommandDiffers": differs}
+        return verdict | {"IsUnfit": bool(run.standing.obstacle) and not run.has_turn}
 
     def note_hold(self, wanted: WantedMount, owner: Process) -> None:
         """Note that a process asks for a hold. A run takes its turn up in this way, before it starts anything."""
