@@ -153,6 +153,10 @@ async def tell(log, machine):
         import story_of_level_12
 
         await story_of_level_12.tell(do)
+    if inside.feature_level() >= 13:
+        import story_of_level_13
+
+        await story_of_level_13.tell(do)
     if "take-claim" in do.kinds:
         for chapter in (access, claims, nodes, attachments, host_volumes):
             await chapter(do)

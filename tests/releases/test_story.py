@@ -34,5 +34,6 @@ async def test_the_story_applies_every_command_of_backups_and_replicates_a_volum
     await chapters.replicas(do)
 
     await importlib.import_module("story_of_level_12").tell(do)
+    await importlib.import_module("story_of_level_13").tell(do)
     assert all(stored.used for stored in do.state.replicas.stored())
     assert applied >= {tag for tag, kind in do.kinds.items() if kind.__module__ == commands.__name__} > set()

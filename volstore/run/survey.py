@@ -113,7 +113,7 @@ class Survey:
             await asyncio.sleep(pause)
             pause = min(pause * 1.25, LOOK_SECONDS)
             await self.look()
-            self._watch_clients()
+            self._watch_script()
             if (present := (self._news.project, len(self._running.named))) != told:
                 told = present
                 await self._changed()
@@ -290,15 +290,25 @@ class Survey:
             if lost := lacking.intersection(self._expected):
                 self._give_up(min(lost))
 
-    def _watch_clients(self) -> None:
-        """Nothing marks the container of a script that mounts no volume, so its client must stand for it."""
+    def _watch_script(self) -> None:
+        """Nothing marks the container of a script that mounts no volume, so its client must stand for it. Without such
+        a client the script may merely be slow, which is only reported."""
         news, now = self._news, self._clock()
-        running = clients.running_in(self._cgroup) if self._expected and not self._is_single else ()
+        if not self._expected or self._is_single or self._known:
+            return
+        if self._running.all():  # These containers have come too late to count as the command's.
+            self._clients = {}
+            self._expected, news.verdict = ([], None) if now > self._first_until else (self._expected, None)
+            return
         here = {images.short_name(name) for name in news.holders_images if news.images.get(name)}
-        serving = (words for words in running if images.short_name(*images.named_in(words)) in here)
+        serving = (one for one in clients.running_in(self._cgroup) if images.short_name(*images.named_in(one)) in here)
         self._clients = {words: self._clients.get(words, now) for words in serving}
-        if not self._points and now - min(self._clients.values(), default=now) >= CLIENT_SECONDS:
+        if now - min(self._clients.values(), default=now) >= CLIENT_SECONDS:
             self._give_up(self._expected[0])
+        elif now - self._began_at >= FRESH_SECONDS:
+            text = f"no container mounts volume {self._expected[0]}, although the last holder's containers did"
+            news.verdict = placement.Verdict(f"{text}. Save the data of the script's container, and mend the script")
+            news.wake()
 
     def _give_up(self, volume: str) -> None:
         self._news.unfit = (

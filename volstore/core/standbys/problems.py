@@ -63,7 +63,7 @@ MOUNTED_BY_NAME = declare(
     "mounted-by-name",
     NOTICE,
     "A service's container could outlive the service.",
-    "Upgrade the service's hosts, and restart its `volstore run` on each. Only version 0.5.0 has this risk.",
+    "Upgrade the service's hosts, and restart the service's unit on each. Only version 0.5.0 has this risk.",
 )
 LONG_MAINTENANCE_HOURS = 4
 _END_MAINTENANCE = "When the work is done, run `volstore service start {volume}`."
