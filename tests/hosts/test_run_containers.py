@@ -489,6 +489,17 @@ def test_a_writer_keeps_the_volume_although_blocking_the_path_has_detached_its_m
     service.has_left()
 
 
+@pytest.mark.parametrize("of_project", [False, True])
+def test_a_container_gets_the_whole_stop_timeout(host, service, of_project):
+    command = service.container("docker", "-d --rm").replace("echo stops", "sleep 11; echo stops")
+    if of_project:
+        command = service.compose("up")
+        host.sh(f"sed -i 's/echo stops/sleep 11; &/' /root/{service.name}.yaml")
+    service.start(command, f"{service.path} --stop-timeout 20s")
+    host.sh(f"systemctl stop {service.name}")
+    assert service.log() == ["starts", "stops"]
+
+
 def test_a_container_is_frozen_after_a_pause_and_killed_after_a_fence(host, service):
     lab = host.lab
 
@@ -511,17 +522,6 @@ def test_a_container_is_frozen_after_a_pause_and_killed_after_a_fence(host, serv
     service.has_left()
     until(lambda: not host.sh("docker ps -q"), "Docker has noticed the container's end")
     assert service.log() == ["starts"]
-
-
-@pytest.mark.parametrize("of_project", [False, True])
-def test_a_container_gets_the_whole_stop_timeout(host, service, of_project):
-    command = service.container("docker", "-d --rm").replace("echo stops", "sleep 11; echo stops")
-    if of_project:
-        command = service.compose("up")
-        host.sh(f"sed -i 's/echo stops/sleep 11; &/' /root/{service.name}.yaml")
-    service.start(command, f"{service.path} --stop-timeout 20s")
-    host.sh(f"systemctl stop {service.name}")
-    assert service.log() == ["starts", "stops"]
 
 
 def test_a_project_that_names_its_volume_starts_only_in_its_turn_after_a_power_cut(lab):
