@@ -300,3 +300,15 @@ def test_the_first_id_of_an_images_content_stays():
     checks(machine, "a", contents={"one": "a1"})
     checks(machine, "b", contents={"one": "b1", "two": "b2"})
     assert machine.restored().state.standbys.service(KEY).contents == {"one": "a1", "two": "b2"}
+
+
+def test_a_service_that_works_again_after_a_crash_may_move_to_a_version_that_may_be_newer():
+    machine = updated()
+    finds(machine, "b", images={"app": "3"})
+    fails(machine, "a")
+    takes(machine, "a")
+    assert machine.do(MoveVolume(*KEY, "b")).status == 409
+    checks(machine, "a", Inventory(used={"app": "2"}), has_served=True)
+    machine.done(MoveVolume(*KEY, "b"))
+    leave(machine, "a")
+    assert states(machine) == "b:called a:waiting"

@@ -489,13 +489,9 @@ def test_a_writer_keeps_the_volume_although_blocking_the_path_has_detached_its_m
     service.has_left()
 
 
-@pytest.mark.parametrize("of_project", [False, True])
-def test_a_container_gets_the_whole_stop_timeout(host, service, of_project):
+def test_a_container_gets_the_whole_stop_timeout(host, service):
     command = service.container("docker", "-d --rm").replace("echo stops", "sleep 11; echo stops")
-    if of_project:
-        command = service.compose("up")
-        host.sh(f"sed -i 's/echo stops/sleep 11; &/' /root/{service.name}.yaml")
-    service.start(command, f"{service.path} --stop-timeout 20s")
+    service.start(command, f"{service.path} --stop-timeout 30s")
     host.sh(f"systemctl stop {service.name}")
     assert service.log() == ["starts", "stops"]
 

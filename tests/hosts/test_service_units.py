@@ -106,13 +106,17 @@ def test_slips_in_a_containers_mounts_are_named_and_lose_no_data(lab):
     b.sh("systemctl start docker; docker load -i /srv/shared/pg.tar")
 
     def installs(host, mount):
-        run = f"docker run --rm --init --network none -v {mount} pg /bin/sleep 600"
+        run = (
+            f"docker run --rm --init --network none -v {mount} pg /bin/sh -c '/bin/touch /pg/data/row; /bin/sleep 600'"
+        )
         return host.sh(f"cd /; volstore service install db /srv/db -- {run}")
 
     def problems():
         return " ".join(problem["Text"] for problem in lab.api("GET", "/v1/volume/csi/db/problems"))
 
     assert "no container mounts volume db" in installs(a, "/srv/typo:/pg/data")
+    a.sh("volstore service uninstall db")
+    assert "has files in an unnamed volume at /pg/data" in installs(a, "/srv/db:/pq/data")
     a.sh("volstore service uninstall db")
     assert "a local volume hides volume db at /pg/data" in installs(a, "/srv/db:/pg")
     installs(b, "/srv/db:/pg")
@@ -132,10 +136,11 @@ def test_slips_in_a_containers_mounts_are_named_and_lose_no_data(lab):
     a.sh("volstore volume move db b")
     assert "untried-standby" not in str(lab.api("GET", "/v1/volume/csi/db/problems?notices=true"))
 
-    # The standby binds the volume one folder too high, so the image's own volume would stand in for the data.
-    installs(a, "/srv/db:/pg")
-    assert b.run("volstore service move db a").returncode
-    until(lambda: "lack volume db" in problems() and b.sh("docker ps -q"), "the service is back on b")
+    # The standby binds the volume too high or elsewhere, so the image's own volume would stand in for the data.
+    for mount in ("/srv/db:/pg", "/srv/db:/pq/data"):
+        installs(a, mount)
+        assert b.run("volstore service move db a").returncode
+        until(lambda: "lack volume db" in problems() and b.sh("docker ps -q"), "the service is back on b")
 
 
 def test_a_script_that_misses_the_last_holders_volume_gives_the_turn_up_until_it_is_mended(lab):

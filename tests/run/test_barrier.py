@@ -1,5 +1,6 @@
 """What the barrier does with an engine that is silent or absent. tests/hosts has the real engines."""
 
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -78,3 +79,8 @@ def test_a_script_leaves_a_doubt_unless_it_spells_out_each_image(script, expecte
 
 def test_the_images_of_a_project_that_has_run_leave_no_doubt():
     assert clients.images_in("docker run migrate\nexec docker-compose up", ["pg"]) == ["migrate", "pg"]
+
+
+def test_a_hook_leaves_no_doubt_about_the_image_of_a_docker_run():
+    service = replace(service_of("docker", "run", "-e", "A=it's", "pg"), on_start="cloud take-address")
+    assert clients.images_in(clients.text_of(service), []) == ["pg"]

@@ -4,7 +4,7 @@ import pytest
 
 from volstore.linux.engines.containers import Container
 from volstore.run.engines import Facts
-from volstore.run.placement import Verdict, judge
+from volstore.run.placement import Verdict, compare, judge, judge_use
 
 
 def container(name, *mounts):
@@ -49,3 +49,34 @@ def test_a_container_that_has_yet_to_start_causes_no_false_alarm(mount, expected
     web, db = container("web"), container("db", mount)
     assert judge({"pg": "/srv/pg"}, [web, db], {}) is None
     assert judge({"pg": "/srv/pg"}, [web, db], {web.container: {}}) == expected
+
+
+@pytest.mark.parametrize(
+    ("point", "image", "declares", "lacks"),
+    [
+        ("/pg/data", "old", True, False),
+        ("/pg", "new", False, False),
+        ("/typo", "old", False, True),
+        ("/typo", "new", True, True),
+        ("/elsewhere", "new", False, False),
+    ],
+)
+def test_a_container_must_have_the_volume_where_the_last_holders_had_it(point, image, declares, lacks):
+    db = container("db", *[local("0" * 64, "/pg/data")] * declares)._replace(image_id=image)
+    assert bool(compare(db, {point: "pg"}, {"/pg/data": "pg"}, ["old"]).lacking) is lacks
+
+
+@pytest.mark.parametrize(
+    ("point", "filled", "age", "expected"),
+    [
+        ("/typo", ["0" * 64], 1, True),
+        ("/typo", ["0" * 64, "pg"], 1, False),
+        ("/typo", [], 1, None),
+        ("/typo", [], 11, False),
+        ("/pg/data/uploads", ["0" * 64], 1, False),
+    ],
+)
+def test_an_unnamed_volume_must_not_be_filled_in_place_of_the_services(point, filled, age, expected):
+    db = container("db", local("0" * 64, "/pg/data"))._replace(started=0)
+    verdict = judge_use([db], {db.container: {point: "pg"}}, filled, age)
+    assert (verdict and verdict.would_delete) is expected

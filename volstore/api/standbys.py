@@ -194,6 +194,7 @@ def service_work(state: State, row: Standby) -> work.Service | None:
         is_sick=sickness is not None and shown is None,
         mounted=service.mounted,
         pause_ns=pause_left(state, service, now),
+        places=service.places if isinstance(service, CheckedService) else {},
         relief="" if other is None else node_name(state, other.node_id),
         sickness=shown,
         standing=work.Standing(**asdict(standing_of(row))) if state.has(levels.STANDINGS) else None,

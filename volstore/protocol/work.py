@@ -237,6 +237,7 @@ class Service(Message, frozen=True, kw_only=True):
       not `takes_findings`.
     - `state` is what the owner has set (service_states.py).
     - `images` is the last `Inventory.used` of a holder, and `mounted` are the volumes that its containers had.
+      `places` are its `Inventory.mounts`.
     - `command_differs` says that this node's command isn't the holder's. `command_key` is the key for
       `Findings.command`, and only the service's nodes are told it.
     - `contents` has the `Findings.contents` of the holders so far. Each host reports an image under the ID found here,
@@ -253,6 +254,7 @@ class Service(Message, frozen=True, kw_only=True):
     is_sick: bool = False
     mounted: tuple[str, ...] = ()
     pause_ns: int = 0
+    places: dict[str, str] = {}
     relief: str = ""
     sickness: Sickness | None = None
     standing: Standing | None = None

@@ -24,7 +24,7 @@ from pathlib import Path
 from volstore.cli_common.output import complain
 from volstore.linux.engines import containers
 from volstore.linux.engines.compose import ONE_OFF_LABEL
-from volstore.linux.engines.containers import DOCKER, PODMAN, Container
+from volstore.linux.engines.containers import DOCKER, PODMAN, Container, Running
 from volstore.linux.process.workload import Children
 from volstore.run import clients, decisions, images
 from volstore.run.containers import ServiceContainers
@@ -136,15 +136,23 @@ class Barrier:
                     found.append(Container(DOCKER, id))
         return found
 
-    async def disarm(self) -> Sequence[Facts]:
-        """Take the restart policy from the containers that would write a volume, and return the containers that were
-        looked at. Docker answers about a container only once it has finished starting it. Raises OSError."""
+    async def _disarm_running(self, found: Sequence[Running]) -> dict[Container, str]:
+        """Take the policies from containers that the kernel has shown to be writers, for example through a link, and
+        return their names. Without its engine, a container is stopped by signals. Raises OSError."""
+        asked = [each.container for each in found if self._engines.is_there(each.container.engine)]
+        known = await self._engines.inspect(asked) if self._news.is_service else []
+        for each in known:
+            await self._remove_policy(each)
+        return {each.container: each.name for each in known}
+
+    async def disarm(self) -> None:
+        """Take the restart policy from the containers that would write a volume. Docker answers about a container
+        only once it has finished starting it. Raises OSError."""
         found, paths = await self._engines.inspect(await self._listed()), self._service.paths
         for each in found if self._news.is_service else ():
             is_idle = each.status != "running"  # `find_named` deals with those that run.
             if each.writes_path(paths) or (is_idle and each.writes_name(paths) and self._belongs(each)):
                 await self._remove_policy(each)
-        return found
 
     async def clear(self, own: ServiceContainers, spared: Collection[Container] | None = None) -> str:
         """Stop the containers that can write a volume, and return why the command must not start, or "".
@@ -161,17 +169,19 @@ class Barrier:
         while not why or loop.time() < deadline:
             telling = loop.call_later(2, news.say, "waits for the engine to say which containers can write the volume")
             try:
-                names = {each.container: each.name for each in await self.disarm()}
+                await self.disarm()
                 await self.find_named(own)
                 members = await self._engines.members(news.project) if news.project and spared is not None else ()
+                staying = {*(spared or ()), *(each.container for each in members)}
+                found = [each for each in own.in_the_way() if each.container not in staying]
+                names = await self._disarm_running(found)
             except OSError as error:  # A question also fails if a container is removed at that moment.
                 news.say(f"waits for the engine: {(why := str(error))}")
                 await asyncio.sleep(_AGAIN_SECONDS)
                 continue
             finally:
                 telling.cancel()
-            staying = {*(spared or ()), *(each.container for each in members)}
-            if not (found := [each for each in own.in_the_way() if each.container not in staying]):
+            if not found:
                 self._began = time.time()
                 return ""
             for each in found:

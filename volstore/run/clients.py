@@ -55,7 +55,8 @@ def with_option(command: Sequence[str], option: str) -> Sequence[str]:
 def text_of(service: Service) -> str:
     """Return the service's command and its --on-start, followed by the scripts that they name. Files on the volumes
     aren't read, because their storage may hang."""
-    texts = [" ".join([shutil.which(service.command[0]) or "", *service.command, service.on_start])]
+    words = shutil.which(service.command[0]) or service.command[0], *service.command[1:]
+    texts = [f"{(shlex.join if images.named_in(words) else ' '.join)(words)}\n{service.on_start}"]
     for text in texts:
         for file in map(Path, dict.fromkeys(re.findall(r"[\w./-]+", text))):
             if len(texts) > _MOST_SCRIPTS or any(map(file.is_relative_to, filter(None, service.paths.values()))):

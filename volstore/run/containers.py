@@ -114,6 +114,9 @@ class ServiceContainers:
     def writable_points(self, each: Running) -> set[str]:
         return {mount.point for mount in containers.mounts_of(each, self._every_place) if not mount.read_only}
 
+    def can_write(self, container: Container) -> bool:
+        return any(each.container == container and self.writable_points(each) for each in containers.every())
+
     def directories_in(self, each: Running) -> dict[str, str]:
         """Return for each of a container's mounts of a volume the directory at which the host has that volume."""
         return {

@@ -56,6 +56,12 @@ class Facts(NamedTuple):
         """Whether `docker compose run` has made the container."""
         return self.labels.get(ONE_OFF_LABEL) == "True"
 
+    @property
+    def unnamed_volumes(self) -> list[Mapping[str, Any]]:
+        """The writable volumes that the engine has made for this container, as for an image's VOLUME."""
+        local = (mount for mount in self.mounts if mount.get("Driver") == "local" and mount.get("RW"))
+        return [mount for mount in local if re.fullmatch("[0-9a-f]{64}", mount["Name"])]
+
     def writes_path(self, paths: Mapping[str, str]) -> bool:
         sources = [Path(mount.get("Source", "")) for mount in self.mounts if mount.get("RW")]
         return any(source.is_relative_to(path) for source in sources for path in paths.values() if path)

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from volstore.linux.engines.containers import Container
 from volstore.run.engines import Facts
 
+FILLING_SECONDS = 10.0
+"""A container that has written no file yet is judged only after so many seconds."""
 Points = Mapping[Container, Mapping[str, str]]
 """For each container that was seen running, the volume that the kernel shows at each of its mount points."""
 
@@ -34,8 +35,9 @@ def judge(paths: Mapping[str, str], found: Sequence[Facts], points: Points) -> V
             target = Path(mount["Destination"])
             if str(target) not in shown and (above := [shown[str(at)] for at in target.parents if str(at) in shown]):
                 text = f"a local volume hides volume {above[0]} at {target} in the container {each.name}"
-                is_unnamed = re.fullmatch("[0-9a-f]{64}", mount["Name"]) is not None
-                return Verdict(text + _cure(each, str(target)), each.is_removed and is_unnamed, above[:1])
+                return Verdict(
+                    text + _cure(each, str(target)), each.is_removed and mount in each.unnamed_volumes, above[:1]
+                )
     mounted = {volume for shown in points.values() for volume in shown.values()}
     unmounted = [
         id for id, path in paths.items() if id not in mounted and not any(_asks(one, id, path) for one in found)
@@ -54,6 +56,37 @@ def judge(paths: Mapping[str, str], found: Sequence[Facts], points: Points) -> V
     each, place = elsewhere[0] if elsewhere else (found[0], "PATH")
     text = f"no container mounts volume {unmounted[0]}, which is at {paths[unmounted[0]] or '$VOLSTORE_PATH'}"
     return Verdict(text + _cure(each, place), each.is_removed, unmounted)
+
+
+def compare(each: Facts, shown: Mapping[str, str], places: Mapping[str, str], images: Collection[str]) -> Verdict:
+    """Judge a container by the `places` at which the last holder's had the volumes. An image that isn't among that
+    holder's `images` may have its data elsewhere, unless it still declares a volume at such a place."""
+    for place, volume in places.items():
+        is_declared = any(mount["Destination"] == place for mount in each.unnamed_volumes)
+        if not _overlaps(place, shown) and (is_declared or each.image_id in images):
+            text = f"the container {each.name} lacks volume {volume} at {place}, where the last holder's had it"
+            return Verdict(text + _cure(each, place), each.is_removed, [volume])
+    return Verdict()
+
+
+def judge_use(found: Sequence[Facts], points: Points, filled: Collection[str], now: float) -> Verdict | None:
+    """Find a container that leaves its volumes empty, and fills an unnamed volume beside them, as after a slip in the
+    target of a bind. `filled` has the volumes of both kinds that have files. Returns None if it is too early."""
+    for each in found:
+        shown = points.get(each.container, {})
+        is_unused = shown and not any(volume in filled for volume in shown.values())
+        for mount in each.unnamed_volumes if is_unused else ():
+            if not _overlaps(place := mount["Destination"], shown):
+                if mount["Name"] in filled:
+                    text = f"volume {min(shown.values())} is empty, but the container {each.name} has files in an "
+                    return Verdict(f"{text}unnamed volume at {place}{_cure(each, place)}", each.is_removed)
+                if abs(now - each.started) < FILLING_SECONDS:
+                    return None
+    return Verdict()
+
+
+def _overlaps(place: str, points: Collection[str]) -> bool:
+    return any(Path(place).is_relative_to(point) or Path(point).is_relative_to(place) for point in points)
 
 
 def _asks(each: Facts, volume: str, path: str) -> bool:

@@ -155,6 +155,7 @@ class Runner:
                 news.is_queued, news.state = True, line.get("State", news.state)
                 news.holders_images, news.key = line.get("Images", news.holders_images), line.get("Key", news.key)
                 news.mounted, news.contents = line.get("Mounted", news.mounted), line.get("Contents", news.contents)
+                news.places = line.get("Places", news.places)
                 if line.get("Turn", news.turn) != news.turn:
                     continue  # This line is about an earlier turn, which has ended.
                 news.has_turn, news.relief = line["Kind"] == "turn", line.get("Relief")

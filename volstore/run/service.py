@@ -140,6 +140,8 @@ class News:
         """The servers' key for the digest of the command, or "" if they compare no commands."""
         self.mounted: Sequence[str] = ()
         """The volumes that the last holder's containers had."""
+        self.places: dict[str, str] = {}
+        """The last holder's `mounts`."""
         self.project: Project | None = None
         self.holders_images: dict[str, str] = {}
         """The images that the last holder has used, each with its ID."""

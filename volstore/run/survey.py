@@ -37,6 +37,12 @@ _ROUNDS = 3
 _DIRECTORY_LABEL = "com.docker.compose.project.working_dir"
 
 
+def _described(each: Facts, mount: Mapping[str, Any]) -> str:
+    if mount in each.unnamed_volumes:
+        return f"the unnamed volume at {mount['Destination']}"
+    return f"the volume {mount['Name']}" if mount.get("Name") else f"the folder {mount['Source']}"
+
+
 class Survey:
     """Keeps the news about the containers of one turn up to date. `changed` is called when the project has changed,
     or `find_named` has found a container. The command runs in `cgroup`, and its containers must mount the volumes in
@@ -77,6 +83,10 @@ class Survey:
         self._cgroup, self._expected = cgroup, sorted(expected)
         self._clients: dict[tuple[str, ...], float] = {}
         self._found_at = -math.inf
+        self._places = {at[1:]: id for at, id in news.places.items() if at[:1] == ":" and id in expected}
+        """The paths in its container at which the last holder had the volumes, unless it ran a project."""
+        self._images = set(news.holders_images.values())
+        self._filled: set[str] = set()
         self._directory = ""
         self.renewed_at = -math.inf
         """When somebody last replaced or restarted a container. What a restart policy does doesn't count."""
@@ -88,10 +98,8 @@ class Survey:
 
     @property
     def without_grace(self) -> set[Container]:
-        """The command's containers that have no time to stop of their own, and so get the service's. A project's
-        containers get that time only if the user has chosen it, because Compose stops them one after the other."""
-        is_left_to_compose = self._news.project and not self._service.is_stop_time_given
-        return {id for id, each in self._known.items() if not (each.has_own_grace or is_left_to_compose)}
+        """The command's containers that have no time to stop of their own, and so get the service's."""
+        return {id for id, each in self._known.items() if not (each.has_own_grace or self._news.project)}
 
     async def stop_crashing(self) -> None:
         """Stop the containers that their restart policy keeps bringing back. Between two tries they have no process, so
@@ -147,7 +155,8 @@ class Survey:
                         await self._find_named()
                         if self._running.named or self._news.project or self._running.were_seen or self._engines.own:
                             asked_at = ticks()
-                            self._note(await self._find())
+                            await self._look_for_files(found := await self._find())
+                            self._note(found)
                             self._running.labelled_at = asked_at
                             await self._tame_policies()
                         return
@@ -165,6 +174,31 @@ class Survey:
             if self._news.project is None:
                 return [each for each in found if each.name in self._first]
         return await self._engines.members(self._news.project, "--all")
+
+    async def _look_for_files(self, found: list[Facts]) -> None:
+        """Note which volumes have files, for as long as the service's are empty and a container has an unnamed one."""
+        unnamed = {mount["Name"]: mount["Source"] for each in found for mount in each.unnamed_volumes}
+        own = {volume: directory for directory, volume in self._volumes.items()}
+        for name, directory in (unnamed | own).items() if unnamed and not own.keys() <= self._filled else ():
+            if name not in self._filled:
+                search = [
+                    "find",
+                    directory,
+                    "-name",
+                    "lost+found",
+                    "-prune",
+                    "-o",
+                    "!",
+                    "-type",
+                    "d",
+                    "-print",
+                    "-quit",
+                ]
+                try:
+                    has_files = bool(await self._engines.run(search))
+                except OSError:  # What this user can't read gives no reason for an alarm.
+                    has_files = name in own
+                self._filled |= {name} if has_files else set()
 
     def note_restart(self) -> None:
         """Take the next containers for the command's, which starts again after a maintenance."""
@@ -249,7 +283,7 @@ class Survey:
                 points = containers.points_on_host(running, self._running.places)
                 mounts = self._known[running.container].mounts
                 self._left_behind[running.container] = [
-                    f"the volume {mount['Name']}" if mount.get("Name") else f"the folder {mount['Source']}"
+                    _described(self._known[running.container], mount)
                     for mount in mounts
                     if mount.get("RW") and str(Path(mount["Destination"])) in points and self._stays(mount)
                 ]
@@ -273,8 +307,15 @@ class Survey:
         paths = {id: path for id, path in service.paths.items() if is_plain and not (path and path in others)}
         paths |= {id: service.paths[id] for id in self._expected if is_late}
         self._points = {id: shown for id, shown in self._points.items() if id in self._known or not found}
-        news.verdict = placement.judge(paths, found, self._points) or news.verdict
+        verdict = placement.judge(paths, found, self._points)
+        if verdict == placement.Verdict() and self._is_single and self._expected:
+            own = next(each for each in found if each.container in self._points)
+            verdict = placement.compare(own, self._points[own.container], self._places, self._images)
+        if verdict == placement.Verdict():
+            verdict = placement.judge_use(found, self._points, self._filled, time.time())
+        news.verdict = verdict or news.verdict
         if news.verdict is None:
+            news.used = {} if self._expected else news.used
             return
         places = {f":{at}": id for shown in self._points.values() for at, id in shown.items()}
         # What a project reports of its mounts doesn't say whether a local volume hid a part of them.
@@ -283,7 +324,7 @@ class Survey:
         if news.project is None and news.is_service:
             # A script that goes on without containers has needed them only for a while, as for a migration.
             is_lasting = self._is_single or now - self._found_at < 2 * LOOK_SECONDS
-            news.mounts = {at: id for at, id in places.items() if is_lasting and id not in lacking}
+            news.mounts = {at: id for at, id in places.items() if is_lasting and not news.verdict.misplaced}
         self._expected = [id for id in self._expected if id in lacking or not (is_plain or id in places.values())]
         if self._expected and not is_late:
             news.used = {}  # The servers must go on comparing with the last holder that had the volumes.
@@ -329,7 +370,11 @@ class Survey:
         """Change `restart: always` to `unless-stopped`. The only difference is that Docker, when it starts, brings back
         a container of the first kind even if it was stopped, and by then this host may be a standby, or run a later
         container of the service."""
-        known = [each for each in self._known.values() if self._news.project or each.writes_path(self._service.paths)]
-        if ids := [each.container.id for each in known if each.policy == "always" and each.container.engine == DOCKER]:
-            with contextlib.suppress(OSError):  # A container that is just restarting gets it at the next look.
-                await self._engines.ask(DOCKER, "update", "--restart=unless-stopped", *ids)
+        for each in self._known.values():
+            is_plain = self._news.project or each.writes_path(self._service.paths)
+            # The barrier wouldn't recognize a stopped container that reaches the volume through a link or the like.
+            is_hidden = not is_plain and each.policy not in ("", "no") and self._running.can_write(each.container)
+            if is_hidden or (is_plain and each.policy == "always" and each.container.engine == DOCKER):
+                policy = "no" if is_hidden else "unless-stopped"
+                with contextlib.suppress(OSError):  # A container that is just restarting gets it at the next look.
+                    await self._engines.ask(each.container.engine, "update", f"--restart={policy}", each.container.id)

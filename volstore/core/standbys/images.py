@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.core.standbys.rows import FullService, Inventory, Standby, inventory_of
+from volstore.core.standbys.rows import CheckedService, FullService, Inventory, Standby, inventory_of
 
 _MOST_REMEMBERED = 128
 
@@ -42,7 +42,8 @@ def why_outdated(service: FullService, row: Standby) -> str:
     for name, id in sorted(inventory.images.items()):
         if id in service.replaced and id != service.images.get(name):
             return f"it still has a version of the image {name} that the holder has replaced"
+    has_recovered = isinstance(service, CheckedService) and service.worked_after == service.failed_at
     for name, id in sorted(service.images.items()):
-        if (own := inventory.images.get(name)) != id and (service.failures or not own):
+        if (own := inventory.images.get(name)) != id and ((service.failures and not has_recovered) or not own):
             return f"it lacks the holder's version of the image {name}"
     return ""

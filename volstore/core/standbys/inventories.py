@@ -71,10 +71,14 @@ def _findings_refusal(found: rows.Findings) -> Refusal | None:
     return None
 
 
-def _with_findings(service: rows.FullService, node_id: str, found: rows.Findings) -> rows.FullService:
-    checked = rows.checked_service(service)
-    served = checked.served | ({node_id: found.command} if found.has_served and found.command else {})
+def _with_findings(service: rows.FullService, row: rows.Standby, report: ReportFindings) -> rows.FullService:
+    checked, found = rows.checked_service(service), report.findings
+    served = checked.served | ({row.node_id: found.command} if found.has_served and found.command else {})
     contents = checked.contents | {key: id for key, id in sorted(found.contents.items()) if key not in checked.contents}
+    if row.node_id == service.last_holder and report.inventory.used:
+        checked = replace(checked, places=report.inventory.mounts)
+    if row.state == rows.HOLDING and found.has_served:
+        checked = replace(checked, worked_after=service.failed_at)
     return replace(checked, served=_latest(served), contents=_latest(contents))
 
 
@@ -104,7 +108,7 @@ def _report(state: State, report: ReportInventory | ReportFindings) -> Refusal |
         if (inventory := rows.inventory_of(other)) is not None:
             changed = images.after_report(changed, other.node_id, inventory)
     if isinstance(report, ReportFindings):
-        changed = _with_findings(changed, row.node_id, report.findings)
+        changed = _with_findings(changed, row, report)
     queue.put_service(state, changed)
     _prefer_equals(state, key)
     queue.settle(state, key)

@@ -188,6 +188,10 @@ class CheckedService(FullService, frozen=True, kw_only=True):
     """For each node, the digest of the command with which it has last served."""
     contents: dict[str, str] = field(default_factory=dict)
     """For the digest of an image's content, the ID under which a holder has first reported that image."""
+    places: dict[str, str] = field(default_factory=dict)
+    """The `mounts` that a holder has reported last."""
+    worked_after: int = 0
+    """The `failed_at` of the last failure after which the service has worked again."""
 
 
 def checked_service(service: Service) -> CheckedService:

@@ -206,7 +206,7 @@ class ServiceTurns:
         details |= {"InPlace": run.in_place, "TakesStanding": True, "IsService": not run.is_job}
         if service is not None:
             details |= {"State": service.state, "Images": service.images, "Mounted": service.mounted}
-            details |= {"Contents": service.contents, "Key": service.command_key}
+            details |= {"Contents": service.contents, "Key": service.command_key, "Places": service.places}
         if why == NOT_ANSWERED:
             run.kept_since = min(run.kept_since, now)
             return Update("waits", why) if now - run.kept_since >= 1 else None
