@@ -99,5 +99,5 @@ def _asks(each: Facts, volume: str, path: str) -> bool:
 def _cure(each: Facts, place: str) -> str:
     return (
         f". Before the container stops, save its data with a dump, or with {each.container.engine} cp "
-        f"{each.name}:{place} DIRECTORY. Then bind the service's path at {place}, and restore the data"
+        f"{each.name}:{place} DIRECTORY. Then bind the service's path at {place}, and restore the data. For a mere cache, use a tmpfs"
     )

@@ -79,16 +79,17 @@ def move(client: SyncClient, volume_id: str, node: str, copy: bool, detach: bool
 
 def move_service(client: SyncClient, volume_id: str, node: str, *, detach: bool, wait: float) -> None:
     with failing("moving volume"):
-        node_id = _standby(rows := client.get(_STANDBYS, volume_id=volume_id), node)
+        node_id = _standby(client, rows := client.get(_STANDBYS, volume_id=volume_id), node)
         client.put(f"/v1/volume/csi/{segment(volume_id)}/move", {"NodeID": node_id})
         if why := next((row.get("Difference") for row in rows if row["NodeID"] == node_id), ""):
-            complain(f"Warning: node {node} differs from the holder: {why}")
+            # The cure after the semicolon is left out, because a move is how an update takes effect.
+            complain(f"Warning: node {node} differs from the holder: {why.partition('; ')[0]}")
         if not detach:
             _follow(client, volume_id, node_id, time.monotonic() + wait)
     echo(f'Volume "{volume_id}" {"is being moved to" if detach else "is on"} node {node}')
 
 
-def _standby(rows: list[dict[str, Any]], given: str) -> str:
+def _standby(client: SyncClient, rows: list[dict[str, Any]], given: str) -> str:
     """Return the node ID of the standby that the user means by `given`: an ID, a name, or the beginning of an ID.
 
     If no standby matches, `given` is returned, so that the server can explain why. Raises Failed if several match.
@@ -99,7 +100,20 @@ def _standby(rows: list[dict[str, Any]], given: str) -> str:
         return given
     if len(named) > 1:
         raise Failed(f'"{given}" matches multiple nodes: {", ".join(named)}; give the whole ID')
-    return named[0] if named else only_one("nodes", given, ids) or given
+    if named:
+        return named[0]
+    # The name of a node that is no standby, such as "a", may happen to begin a standby's ID.
+    begun = only_one("nodes", given, ids)
+    return begun if begun and not _is_a_name(client, given) else given
+
+
+def _is_a_name(client: SyncClient, given: str) -> bool:
+    try:
+        return any(node["Name"] == given for node in client.get("/v1/nodes"))
+    except HttpError as error:
+        if error.status != 403:
+            raise
+        return False
 
 
 def _follow(client: SyncClient, volume_id: str, node_id: str, until: float) -> None:

@@ -95,7 +95,7 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
                 raise unit.failure()
         echo(f"{unit.name}: {status}")
         echo(f"Its log: {unit.log}")
-        if status.startswith("standby"):
+        if status.startswith("standby") and not _findings(socket_path, service, 0, bool).get("IsDue"):
             _tell_difference(socket_path, service)
         elif (service.compose or named_in(service.command)) and not is_former and not status.startswith("maintenance"):
             _tell_verdict(socket_path, service)
@@ -178,9 +178,7 @@ def _tell_difference(socket_path: Path, service: Service) -> None:
 
 def _tell_verdict(socket_path: Path, service: Service) -> None:
     """Wait until the run has looked at its containers' mounts, and say whether their data is on the volumes."""
-    found = _findings(
-        socket_path, service, _VERDICT_SECONDS, lambda found: found["IsChecked"] or not _runs_here(socket_path, service)
-    )
+    found = _findings(socket_path, service, _VERDICT_SECONDS, lambda found: found["IsChecked"] or not found["IsDue"])
     if not found.get("IsChecked"):
         complain("Warning: no container of the service has been checked for its mounts yet; see volstore status")
     elif found["Misplaced"]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import math
 from collections.abc import AsyncGenerator, Collection
 from typing import Any
 
@@ -120,7 +121,8 @@ class LocalStandbys:
         is_compared = is_told and service is not None and bool(found.command or not service.command_key)
         differs = service.command_differs if service is not None and is_compared else None
         verdict = {"IsChecked": found.is_checked, "Misplaced": found.misplaced, "CommandDiffers": differs}
-        return verdict | {"IsUnfit": bool(run.standing.obstacle) and not run.has_turn}
+        is_due = run.has_turn or run.due_since < math.inf
+        return verdict | {"IsDue": is_due, "IsUnfit": bool(run.standing.obstacle) and not is_due}
 
     def note_hold(self, wanted: WantedMount, owner: Process) -> None:
         """Note that a process asks for a hold. A run takes its turn up in this way, before it starts anything."""
