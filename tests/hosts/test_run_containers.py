@@ -325,15 +325,20 @@ def test_a_job_stops_its_own_container_and_no_other_that_names_the_volume(host, 
     assert (service.log(), len(host.sh(f"docker ps -qf label=of={service.name}").split())) == (["starts", "stops"], 2)
 
 
-@pytest.mark.parametrize("in_script", [False, True])
-def test_docker_does_not_bring_back_the_unnamed_container_of_an_earlier_turn(host, service, in_script):
+@pytest.mark.parametrize(("in_script", "by_link"), [(False, False), (True, False), (True, True)])
+def test_docker_does_not_bring_back_the_unnamed_container_of_an_earlier_turn(host, service, in_script, by_link):
     options = f"-d --restart always -l of={service.name}"
-    command = service.container("docker", options).replace(f"--name {service.name}", "")
+    host.sh(f"ln -s {service.path}/sub /link-{service.name}")
+    source = f"/link-{service.name}:/data" if by_link else None
+    command = service.container("docker", options, source).replace(f"--name {service.name}", "")
     host.write("/root/start", f"#!/bin/sh\n{command}\n", "755")
     listed = f"docker ps -q -f label=of={service.name}"
     service.start("/root/start" if in_script else command)
     policy = f"docker inspect -f '{{{{.HostConfig.RestartPolicy.Name}}}}' $({listed})"
-    until(lambda: host.sh(policy).strip() == ("unless-stopped" if in_script else "no"), "the policy is safe")
+    until(
+        lambda: host.sh(policy).strip() == ("unless-stopped" if in_script and not by_link else "no"),
+        "the policy is safe",
+    )
     host.sh(f"systemctl restart {service.name}")
     until(lambda: service.log().count("starts") == 2, "the service has started again")
     host.sh("systemctl restart docker")

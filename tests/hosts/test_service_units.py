@@ -106,24 +106,31 @@ def test_slips_in_a_containers_mounts_are_named_and_lose_no_data(lab):
     b.sh("systemctl start docker; docker load -i /srv/shared/pg.tar")
 
     def installs(host, mount):
-        run = (
-            f"docker run --rm --init --network none -v {mount} pg /bin/sh -c '/bin/touch /pg/data/row; /bin/sleep 600'"
-        )
+        run = f"docker run --rm --init --network none -v {mount} pg"
+        run += " /bin/sh -c 'cd /pg/data; /bin/touch row; /bin/sleep 600'"
         return host.sh(f"cd /; volstore service install db /srv/db -- {run}")
 
     def problems():
         return " ".join(problem["Text"] for problem in lab.api("GET", "/v1/volume/csi/db/problems"))
 
+    def corrects(mount):
+        assert "service stop -- db" in installs(a, mount)
+        a.sh("volstore service stop db; volstore service start db")
+
     assert "no container mounts volume db" in installs(a, "/srv/typo:/pg/data")
-    a.sh("volstore service uninstall db")
-    assert "has files in an unnamed volume at /pg/data" in installs(a, "/srv/db:/pq/data")
-    a.sh("volstore service uninstall db")
-    assert "a local volume hides volume db at /pg/data" in installs(a, "/srv/db:/pg")
+    assert "would delete data" in a.run("volstore service uninstall db").stdout
+    (lab.shared / "db/taken-over").touch()
+    corrects("/srv/db:/pq/data")
+    until(lambda: "has files in an unnamed volume at /pg/data" in problems(), "health names the path")
+    corrects("/srv/db:/pg")
     installs(b, "/srv/db:/pg")
-    until(lambda: "docker cp" in problems(), "health says how to save the data")
+    until(lambda: "a local volume hides volume db at /pg/data" in problems(), "health names the path")
+    assert "docker cp" in problems()
     assert "would delete data" in a.run("volstore volume move db b").stdout
+    a.sh("volstore service stop db")
     for host in reversed(hosts):
         host.sh("volstore service uninstall db")
+    a.sh("volstore service forget db")
     assert "Its containers mount its volumes" in installs(a, "/srv/db:/pg/data")
     assert problems() == ""
 
@@ -137,7 +144,7 @@ def test_slips_in_a_containers_mounts_are_named_and_lose_no_data(lab):
     assert "untried-standby" not in str(lab.api("GET", "/v1/volume/csi/db/problems?notices=true"))
 
     # The standby binds the volume too high or elsewhere, so the image's own volume would stand in for the data.
-    for mount in ("/srv/db:/pg", "/srv/db:/pq/data"):
+    for mount in ("/srv/db:/pg", "/srv/db:/pq/data", "/srv/db/folder:/pg/data"):
         installs(a, mount)
         assert b.run("volstore service move db a").returncode
         until(lambda: "lack volume db" in problems() and b.sh("docker ps -q"), "the service is back on b")

@@ -52,31 +52,34 @@ def test_a_container_that_has_yet_to_start_causes_no_false_alarm(mount, expected
 
 
 @pytest.mark.parametrize(
-    ("point", "image", "declares", "lacks"),
+    ("own", "image", "declares", "lacks"),
     [
-        ("/pg/data", "old", True, False),
-        ("/pg", "new", False, False),
-        ("/typo", "old", False, True),
-        ("/typo", "new", True, True),
-        ("/elsewhere", "new", False, False),
+        ({"/pg/data": "pg"}, "old", False, False),
+        ({"/pg": "pg"}, "new", False, False),
+        ({"/typo": "pg"}, "old", False, True),
+        ({"/typo": "pg"}, "new", True, True),
+        ({"/pg/data": "pg/folder"}, "old", False, True),
+        ({"/pg/data/pg": "pg"}, "old", False, True),
     ],
 )
-def test_a_container_must_have_the_volume_where_the_last_holders_had_it(point, image, declares, lacks):
+def test_a_container_must_have_the_volume_where_the_last_holders_had_it(own, image, declares, lacks):
     db = container("db", *[local("0" * 64, "/pg/data")] * declares)._replace(image_id=image)
-    assert bool(compare(db, {point: "pg"}, {"/pg/data": "pg"}, ["old"]).lacking) is lacks
+    assert bool(compare(db, ["pg"], own, {"/pg/data": "pg", "/log": "pg/log"}, ["old"]).lacking) is lacks
 
 
 @pytest.mark.parametrize(
-    ("point", "filled", "age", "expected"),
+    ("point", "filled", "home", "age", "expected"),
     [
-        ("/typo", ["0" * 64], 1, True),
-        ("/typo", ["0" * 64, "pg"], 1, False),
-        ("/typo", [], 1, None),
-        ("/typo", [], 11, False),
-        ("/pg/data/uploads", ["0" * 64], 1, False),
+        ("/typo", ["0" * 64], "/", 1, True),
+        ("/typo", ["0" * 64, "pg"], "/pg/data", 1, True),
+        ("/typo", ["0" * 64, "pg"], "/", 1, None),
+        ("/typo", ["0" * 64, "pg"], "/", 11, False),
+        ("/typo", [], "/pg/data", 11, False),
+        ("/pgdata", ["0" * 64], "/pgdata", 1, False),
+        ("/pg/data/uploads", ["0" * 64], "/pg/data", 1, False),
     ],
 )
-def test_an_unnamed_volume_must_not_be_filled_in_place_of_the_services(point, filled, age, expected):
+def test_an_unnamed_volume_must_not_be_used_in_place_of_the_services(point, filled, home, age, expected):
     db = container("db", local("0" * 64, "/pg/data"))._replace(started=0)
-    verdict = judge_use([db], {db.container: {point: "pg"}}, filled, age)
+    verdict = judge_use([db], {db.container: {point: "pg"}}, filled, {db.container: [home]}, age)
     assert (verdict and verdict.would_delete) is expected

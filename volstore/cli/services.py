@@ -14,12 +14,12 @@ from volstore.cli.volumes.overview import read_overview, show_holders
 from volstore.cli_common.arguments import Duration, Group, complete_volume, connected, output_options
 from volstore.cli_common.output import Failed, Form, complain, echo, failing, fields
 from volstore.cli_common.verbs import add_list
-from volstore.client import SyncClient, segment
+from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import printable
 from volstore.protocol.service_states import MAINTENANCE, RUNNING, STOPPED
 
 _LOOK_SECONDS, _TELL_SECONDS = 0.2, 2.0
-_JOIN_SECONDS = 5.0
+_JOIN_SECONDS = 10.0
 """A start waits so long for a first standby, because systemd may be just about to start its unit again."""
 _VOLUME = click.argument("volume_id", metavar="VOLUME", shell_complete=complete_volume)
 _DETACH = click.option("--detach", is_flag=True, help="Set the state, and don't wait for the hosts.")
@@ -166,11 +166,21 @@ def _change(client: SyncClient, volume_id: str, desired: str, seconds: float | N
         complain(f"Warning: {problem['Text']}")
 
 
+def _service(client: SyncClient, volume_id: str, desired: str) -> dict[str, Any]:
+    """The servers may forget a running service that has no host, as while its only unit takes a new command line up."""
+    try:
+        return dict(client.get(_path(volume_id)))
+    except HttpError as error:
+        if error.status != 404 or desired != RUNNING:
+            raise
+        return {"DesiredState": RUNNING, "Standbys": [], "Problems": [], "WaitsFor": "no host runs its unit"}
+
+
 def _follow(client: SyncClient, volume_id: str, desired: str, seconds: float) -> dict[str, Any] | None:
     """Return the service once it has reached the state, or None if it has no host to start on. Raises Failed."""
     began, said = time.monotonic(), ""
     while True:
-        found: dict[str, Any] = client.get(_path(volume_id))
+        found = _service(client, volume_id, desired)
         why, waited = found["WaitsFor"], time.monotonic() - began
         if found["DesiredState"] != desired:
             raise Failed(f"Error: somebody has set the service to {found['DesiredState']} meanwhile")

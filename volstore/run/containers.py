@@ -117,10 +117,19 @@ class ServiceContainers:
     def can_write(self, container: Container) -> bool:
         return any(each.container == container and self.writable_points(each) for each in containers.every())
 
-    def directories_in(self, each: Running) -> dict[str, str]:
-        """Return for each of a container's mounts of a volume the directory at which the host has that volume."""
+    def directories_in(self, each: Running) -> dict[str, tuple[str, Path]]:
+        """Return for each of a container's mounts of a volume the directory at which the host has that volume, and the
+        folder in it that is mounted."""
         return {
-            one.point: place.directory for place in self._every_place for one in containers.mounts_of(each, [place])
+            one.point: (place.directory, Path(one.root).relative_to(place.origin[1]))
+            for place in self._every_place
+            for one in containers.mounts_of(each, [place])
+        }
+
+    def homes(self) -> dict[Container, list[str]]:
+        """Return the working directories of each container's first processes, as paths in the container."""
+        return {
+            each.container: [processes.link(f"/proc/{pid}/cwd") for _, pid in each.members[:2]] for each in self.all()
         }
 
     def other_writers(self) -> list[Running]:

@@ -10,7 +10,7 @@ from volstore.linux.engines.containers import Container
 from volstore.run.engines import Facts
 
 FILLING_SECONDS = 10.0
-"""A container that has written no file yet is judged only after so many seconds."""
+"""A container with an unnamed volume gets so many seconds to show where it keeps its data."""
 Points = Mapping[Container, Mapping[str, str]]
 """For each container that was seen running, the volume that the kernel shows at each of its mount points."""
 
@@ -58,31 +58,39 @@ def judge(paths: Mapping[str, str], found: Sequence[Facts], points: Points) -> V
     return Verdict(text + _cure(each, place), each.is_removed, unmounted)
 
 
-def compare(each: Facts, shown: Mapping[str, str], places: Mapping[str, str], images: Collection[str]) -> Verdict:
-    """Judge a container by the `places` at which the last holder's had the volumes. An image that isn't among that
-    holder's `images` may have its data elsewhere, unless it still declares a volume at such a place."""
-    for place, volume in places.items():
-        is_declared = any(mount["Destination"] == place for mount in each.unnamed_volumes)
-        if not _overlaps(place, shown) and (is_declared or each.image_id in images):
-            text = f"the container {each.name} lacks volume {volume} at {place}, where the last holder's had it"
-            return Verdict(text + _cure(each, place), each.is_removed, [volume])
+def compare(
+    each: Facts, volumes: Collection[str], own: Mapping[str, str], held: Mapping[str, str], images: Collection[str]
+) -> Verdict:
+    """Compare a container's mounts with those that the last holder's had. Both map paths in the container to a volume
+    or a folder in it, and each volume must keep one of its mounts. An image that isn't among that holder's `images` may
+    have its data elsewhere, unless it still declares a volume at such a path."""
+    declared = {mount["Destination"] for mount in each.unnamed_volumes}
+    for volume in volumes:
+        had = {place: source for place, source in held.items() if Path(source).is_relative_to(volume)}
+        if had and had.items().isdisjoint(own.items()) and (each.image_id in images or declared & had.keys()):
+            text = f"the container {each.name} lacks {had[min(had)]} at {min(had)}, where the last holder's had it"
+            return Verdict(text + _cure(each, min(had)), each.is_removed, [volume])
     return Verdict()
 
 
-def judge_use(found: Sequence[Facts], points: Points, filled: Collection[str], now: float) -> Verdict | None:
-    """Find a container that leaves its volumes empty, and fills an unnamed volume beside them, as after a slip in the
-    target of a bind. `filled` has the volumes of both kinds that have files. Returns None if it is too early."""
+def judge_use(
+    found: Sequence[Facts], points: Points, filled: Collection[str], homes: Mapping[Container, list[str]], now: float
+) -> Verdict | None:
+    """Find a container that uses an unnamed volume in place of the service's, as after a slip in the target of a bind.
+    Either only the unnamed volume is among the `filled` ones, or the container works in it, as a database does in its
+    data directory. `homes` are the working directories. Returns None if it is too early."""
+    verdict: Verdict | None = Verdict()
     for each in found:
-        shown = points.get(each.container, {})
-        is_unused = shown and not any(volume in filled for volume in shown.values())
-        for mount in each.unnamed_volumes if is_unused else ():
+        shown, places = points.get(each.container, {}), [Path(home) for home in homes.get(each.container, ())]
+        is_used = not shown or any(home.is_relative_to(point) for home in places for point in shown)
+        for mount in () if is_used else each.unnamed_volumes:
             if not _overlaps(place := mount["Destination"], shown):
-                if mount["Name"] in filled:
-                    text = f"volume {min(shown.values())} is empty, but the container {each.name} has files in an "
-                    return Verdict(f"{text}unnamed volume at {place}{_cure(each, place)}", each.is_removed)
-                if abs(now - each.started) < FILLING_SECONDS:
-                    return None
-    return Verdict()
+                is_home = any(home.is_relative_to(place) for home in places)
+                if mount["Name"] in filled and (is_home or not any(volume in filled for volume in shown.values())):
+                    text = f"the container {each.name} has files in an unnamed volume at {place}, and mounts volume "
+                    return Verdict(f"{text}{shown[min(shown)]} at {min(shown)}{_cure(each, place)}", each.is_removed)
+                verdict = None if abs(now - each.started) < FILLING_SECONDS else verdict
+    return verdict
 
 
 def _overlaps(place: str, points: Collection[str]) -> bool:
@@ -99,5 +107,6 @@ def _asks(each: Facts, volume: str, path: str) -> bool:
 def _cure(each: Facts, place: str) -> str:
     return (
         f". Before the container stops, save its data with a dump, or with {each.container.engine} cp "
-        f"{each.name}:{place} DIRECTORY. Then bind the service's path at {place}, and restore the data. For a mere cache, use a tmpfs"
+        f"{each.name}:{place} DIRECTORY. Then bind the service's path at {place}, and restore the data. "
+        "For a mere cache, use a tmpfs"
     )

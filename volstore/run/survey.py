@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from pathlib import Path
 from typing import Any
 
+from volstore.common.text import command_line
 from volstore.linux.engines import containers
 from volstore.linux.engines.compose import PROJECT_LABEL, SERVICE_LABEL, Project
 from volstore.linux.engines.containers import DOCKER, Container
@@ -83,8 +84,10 @@ class Survey:
         self._cgroup, self._expected = cgroup, sorted(expected)
         self._clients: dict[tuple[str, ...], float] = {}
         self._found_at = -math.inf
-        self._places = {at[1:]: id for at, id in news.places.items() if at[:1] == ":" and id in expected}
-        """The paths in its container at which the last holder had the volumes, unless it ran a project."""
+        self._sources: dict[str, str] = {}
+        """For the paths in the containers, the volume or the folder in it, as in an inventory's `mounts`."""
+        self._places = {at[1:]: source for at, source in news.places.items() if at[:1] == ":"}
+        """The same for the last holder, unless it ran a project."""
         self._images = set(news.holders_images.values())
         self._filled: set[str] = set()
         self._directory = ""
@@ -176,10 +179,10 @@ class Survey:
         return await self._engines.members(self._news.project, "--all")
 
     async def _look_for_files(self, found: list[Facts]) -> None:
-        """Note which volumes have files, for as long as the service's are empty and a container has an unnamed one."""
+        """Note which volumes have files, if a container has an unnamed volume."""
         unnamed = {mount["Name"]: mount["Source"] for each in found for mount in each.unnamed_volumes}
         own = {volume: directory for directory, volume in self._volumes.items()}
-        for name, directory in (unnamed | own).items() if unnamed and not own.keys() <= self._filled else ():
+        for name, directory in (unnamed | own).items() if unnamed else ():
             if name not in self._filled:
                 search = [
                     "find",
@@ -279,7 +282,8 @@ class Survey:
         for running in containers.every() if new else ():
             if running.container in new:
                 shown = self._running.directories_in(running)
-                self._points[running.container] = {at: self._volumes[place] for at, place in shown.items()}
+                self._points[running.container] = {at: self._volumes[place] for at, (place, _) in shown.items()}
+                self._sources |= {at: str(self._volumes[place] / part) for at, (place, part) in shown.items()}
                 points = containers.points_on_host(running, self._running.places)
                 mounts = self._known[running.container].mounts
                 self._left_behind[running.container] = [
@@ -309,10 +313,11 @@ class Survey:
         self._points = {id: shown for id, shown in self._points.items() if id in self._known or not found}
         verdict = placement.judge(paths, found, self._points)
         if verdict == placement.Verdict() and self._is_single and self._expected:
-            own = next(each for each in found if each.container in self._points)
-            verdict = placement.compare(own, self._points[own.container], self._places, self._images)
+            verdict = placement.compare(found[0], self._expected, self._sources, self._places, self._images)
         if verdict == placement.Verdict():
-            verdict = placement.judge_use(found, self._points, self._filled, time.time())
+            homes = self._running.homes() if any(each.unnamed_volumes for each in found) else {}
+            use = placement.judge_use(found, self._points, self._filled, homes, time.time())
+            verdict = use or (verdict if self._expected else None)  # A move doesn't wait for that.
         news.verdict = verdict or news.verdict
         if news.verdict is None:
             news.used = {} if self._expected else news.used
@@ -324,7 +329,7 @@ class Survey:
         if news.project is None and news.is_service:
             # A script that goes on without containers has needed them only for a while, as for a migration.
             is_lasting = self._is_single or now - self._found_at < 2 * LOOK_SECONDS
-            news.mounts = {at: id for at, id in places.items() if is_lasting and not news.verdict.misplaced}
+            news.mounts = {at: self._sources[at[1:]] for at in places if is_lasting and not news.verdict.misplaced}
         self._expected = [id for id in self._expected if id in lacking or not (is_plain or id in places.values())]
         if self._expected and not is_late:
             news.used = {}  # The servers must go on comparing with the last holder that had the volumes.
@@ -352,9 +357,11 @@ class Survey:
             news.wake()
 
     def _give_up(self, volume: str) -> None:
+        where = {} if self._service.namespace == "default" else {"namespace": self._service.namespace}
         self._news.unfit = (
-            f"its containers lack volume {volume}, which the last holder's had: correct the command or the "
-            "script there, and repeat volstore service install"
+            f"its containers lack volume {volume} where the last holder's had it: mend the command or script, and "
+            "repeat volstore service install. If that is meant, uninstall it on all hosts, and run "
+            + command_line("service forget", self._service.volume, **where)
         )
         self._news.wake()
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from volstore.cli.attachments.mount import namespace_option
+from volstore.cli.attachments.mount import DEFAULT_SOCKET, SOCKET_VARIABLE, namespace_option
 from volstore.cli.attachments.run import checked_service, run
 from volstore.cli_common.arguments import SingleDash
 from volstore.cli_common.node_socket import answer
@@ -85,7 +85,7 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
         if unit.runs(command, directory) and not _findings(socket_path, service, 0, bool).get("IsUnfit"):
             status = _first_news(unit, service)
         elif unit.is_running() and _runs_here(socket_path, service):
-            _warn_of_former_command(service)
+            _warn_of_former_command(service, _findings(socket_path, service, 0, bool).get("Misplaced", ""))
             status, is_former = _first_news(unit, service), True
         # A run that systemd has started by itself may not be ready yet, or may end for a cause that has been mended
         # since. So only the end of a run that is started here counts as a failure.
@@ -112,11 +112,24 @@ def uninstall(volume: str, namespace: str) -> None:
     with _unit_of(namespace, volume) as unit:
         if not unit.file.exists():
             raise Failed(f"Error: the service {volume} isn't installed on this host: there is no {unit.file}")
+        _refuse_to_delete(namespace, volume)
         had_containers = "docker.service" in unit.shown("Wants")["Wants"].split()
         unit.remove()
         if had_containers:
             echo("Its paths stay as links that lead nowhere, so that no container starts without its volume")
             echo("Delete those links once you have removed the service's containers")
+
+
+def _refuse_to_delete(namespace: str, volume: str) -> None:
+    """Raise Failed if the end of the service would delete data that lies beside its volume."""
+    socket_path = Path(os.environ.get(SOCKET_VARIABLE) or DEFAULT_SOCKET)
+    try:
+        found = answer(socket_path, {"Do": "findings", "Volume": volume, "Namespace": namespace})
+    except Failed:  # A unit must be removable without a node agent too, and one of 0.5.0 has no findings.
+        return
+    if found and found["WouldDelete"]:
+        stop = command_line("service stop", volume, **({} if namespace == "default" else {"namespace": namespace}))
+        raise Failed(f"Error: that would delete data, because {found['Misplaced']}. `{stop}` stops the service anyway")
 
 
 @contextmanager
@@ -187,8 +200,15 @@ def _tell_verdict(socket_path: Path, service: Service) -> None:
         echo("Its containers mount its volumes")
 
 
-def _warn_of_former_command(service: Service) -> None:
+def _warn_of_former_command(service: Service, misplaced: str) -> None:
     where = {} if service.namespace == "default" else {"namespace": service.namespace}
+    if misplaced:
+        stop, start = (command_line(f"service {verb}", service.volume, **where) for verb in ("stop", "start"))
+        complain(
+            f"Warning: the service goes on with its former command line, under which {misplaced}. To take the new "
+            f"command line up, run `{stop}` and `{start}`"
+        )
+        return
     complain(
         "Warning: the service goes on with its former command line on this host, until it moves or is stopped. Install "
         f"it on a standby too, and run `{command_line('service move', service.volume, 'NODE', **where)}`"

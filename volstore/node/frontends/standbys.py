@@ -121,6 +121,7 @@ class LocalStandbys:
         is_compared = is_told and service is not None and bool(found.command or not service.command_key)
         differs = service.command_differs if service is not None and is_compared else None
         verdict = {"IsChecked": found.is_checked, "Misplaced": found.misplaced, "CommandDiffers": differs}
+        verdict["WouldDelete"] = found.would_delete
         is_due = run.has_turn or run.due_since < math.inf
         return verdict | {"IsDue": is_due, "IsUnfit": bool(run.standing.obstacle) and not is_due}
 
