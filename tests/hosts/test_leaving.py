@@ -92,7 +92,8 @@ def test_every_server_is_replaced_and_removed_hosts_are_as_before(lab):
     for new, old in ((s1, s2), (s2, s3)):
         typed(new, f"volstore setup server --join {token(s4, 'server')}")
         typed(old, "volstore setup remove --yes")
-        old.sh("rm -rf /var/log/volstore")  # The audit log stays on purpose, and with it the user who owns it.
+        # The audit log and the key of the backups stay on purpose, and with them the user who owns them.
+        old.sh("rm -rf /var/log/volstore; rm /etc/volstore/backup.keys && rmdir /etc/volstore")
         assert [line for line in state_of(old) if line not in before[old] and not line.startswith("volstore:")] == []
     until(lambda: s4.run("unset VOLSTORE_ADDR; volstore operator health").returncode == 0, "the cluster is healthy")
     names = re.findall(r"^(?:server|node) \w+", typed(s4, "volstore acl token list"), re.MULTILINE)

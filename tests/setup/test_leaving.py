@@ -65,7 +65,6 @@ def test_a_server_that_replaces_another_has_its_safeguards_and_the_old_one_leave
         assert status_of(site.client("s2", secret=old_secret), "GET", "/v1/nodes") == 403
         until(lambda: Processes(site.folder / "s1").running("volstore") is None, "s1 stops")
         code, said = remove(site, "s1", "--yes")
-        # The first server knows no other one to ask whether its key for backups is the last copy.
         assert (code, left_on(site, "s1")) == (0, ["audit.jsonl", "backup.keys"]), said
 
         site.done("operator", "snapshot", "save", site.folder / "saved.snap", on="s2")

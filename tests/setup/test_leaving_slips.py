@@ -69,11 +69,20 @@ def test_the_only_key_of_the_backups_outlives_its_server():
         (own / "data").rename(site.folder / "bigger-disk")
         (own / "data").symlink_to(site.folder / "bigger-disk")
         restart(site, "s1", f'backup_key_file = "{own}/backup.keys"\n')
-        code, said = site.run("server", "remove", "s1")
-        assert (code, "no other server that answers has the key" in said) == (1, True), said
+        only_key = (own / "backup.keys").read_text()
+        site.done("server", "remove", "s1", on="s2")
+        until(lambda: Processes(own).running("volstore") is None, "s1 stops")
         code, said = remove(site, "s1", "--yes")
         assert (code, left_on(site, "s1")) == (0, ["backup.keys"]), said
         assert "bigger-disk stays" in said
+
+        # The machine joins again, after the cluster has got another key.
+        site.done("keys", "create", theirs := site.folder / "s2/backup.keys")
+        restart(site, "s2", f'backup_key_file = "{theirs}"\n')
+        token = site.token("server", on="s2")
+        assert "backup.keys.1" in site.done(*site.server("s1", "--join", token))
+        assert (own / "backup.keys.1").read_text() == only_key
+        assert not [problem for problem in site.problems("s2") if "differ" in problem]
 
 
 def test_a_server_joins_only_with_the_variables_of_the_clusters_bucket():

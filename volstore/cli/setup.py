@@ -175,8 +175,9 @@ def node(
 def remove(yes: bool, force: bool, directory: Path | None, dry_run: bool) -> None:
     """Take this machine out of its cluster, and remove what `volstore setup` wrote on it.
 
-    That includes a server's copy of the registry, and its keys. The data of volumes, backups and audit logs stay. The
-    command is refused while a volume is mounted here, or if the other servers would have no majority.
+    That includes a server's copy of the registry, and its keys. The data of volumes, audit logs, and backups with
+    their key stay. The command is refused while a volume is mounted here, or if the other servers would have no
+    majority.
     """
     from volstore.setup.machine import Machine
     from volstore.setup.removal import Removal

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +27,8 @@ def take_over(machine: Machine, handover: Mapping[str, Any]) -> dict[str, object
     settings: dict[str, object] = dict(handover["Settings"])
     if "audit_file" in settings:
         settings["audit_file"] = machine.log / Path(str(settings["audit_file"])).name
+    if handover["BackupKeys"]:
+        _set_other_keys_aside(machine.etc / BACKUP_KEYS, handover["BackupKeys"])
     own_key = keys_text([new_key()]).decode() if handover["EncryptsData"] else ""
     for setting, name, content in (
         ("encryption_key_file", DATA_KEYS, own_key),
@@ -38,6 +41,15 @@ def take_over(machine: Machine, handover: Mapping[str, Any]) -> dict[str, object
     if settings:
         echo(f"Took over the cluster's settings {', '.join(settings)}")
     return settings
+
+
+def _set_other_keys_aside(file: Path, wanted: str) -> None:
+    """`volstore setup remove` leaves the keys of backups. They may be outdated or those of another cluster, so the new
+    server must not use them, but they may also be the last keys of some backups."""
+    if file.exists() and file.read_bytes() != wanted.encode():
+        names = (file.with_name(f"{file.name}.{number}") for number in count(1))
+        aside = file.rename(next(name for name in names if not os.path.lexists(name)))
+        echo(f"Kept this machine's earlier keys of registry backups in {aside}")
 
 
 def _lines(file: Path) -> list[str]:
