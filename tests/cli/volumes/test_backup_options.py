@@ -46,7 +46,7 @@ async def test_the_printed_command_accepts_a_loss(run, cluster):
         ("[default]\naws_access_key_id = key\n", {"AWS_ACCESS_KEY_ID": "key"}),
         ("export RESTIC_REPOSITORY=/x\nAWS_REGION=here", {"AWS_DEFAULT_REGION": "here"}),
         ("RESTIC_PASSWORD='a\\$b'", {"RESTIC_PASSWORD": "a\\$b"}),
-        ('RESTIC_PASSWORD="a\\$b"', "line 1 .* single quotes"),
+        ("export\xa0AWS_ACCESS_KEY_ID\xa0=\xa0'key'\xa0# new", {"AWS_ACCESS_KEY_ID": "key"}),
         ("[a]\nregion=here\n[b]", "line 3 .* one profile"),
         ("\nhttps_proxy=x", "line 2 .* node agents"),
     ],
@@ -58,6 +58,16 @@ def test_files_of_secrets(tmp_path, text, result):
     else:
         with pytest.raises(Failed, match=result):
             read_secrets(str(file))
+
+
+@pytest.mark.parametrize(
+    ("written", "password", "warning"),
+    [("ab\\cd", "ab\\cd", "backslash"), ('"a\\$b"', "a\\$b", "backslash"), ("\xa0ab", "\xa0ab", "no-break space")],
+)
+def test_a_password_is_read_as_earlier_releases_read_it_with_a_warning(tmp_path, capsys, written, password, warning):
+    (file := tmp_path / "secrets").write_text(f"RESTIC_PASSWORD={written}")
+    assert read_secrets(str(file)) == {"RESTIC_PASSWORD": password}
+    assert warning in capsys.readouterr().err
 
 
 def test_the_password_is_found_in_the_output_of_setup(tmp_path):

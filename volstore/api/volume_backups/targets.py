@@ -83,7 +83,9 @@ _SCHEDULE: http.Object[TuneBackups] = http.Object(
 )
 
 
-async def _telling_what_is_left(call: http.Call, command: SettingUp) -> SettingUp:
+async def _leaving_the_old_target(call: http.Call, command: SettingUp) -> SettingUp:
+    """Say which backups leave the list. A new target gets the password that the owner has stored, unless that is the
+    password of another cluster, whose target was only read."""
     await call.barrier()
     state, namespace = call.service.registry.state, command.namespace
     old = state.volume_backups.targets.get(namespace)
@@ -93,7 +95,9 @@ async def _telling_what_is_left(call: http.Call, command: SettingUp) -> SettingU
             f"this setup leaves the target {old.address}, whose {count} backup(s) stay there but leave the list. "
             f"To go back, run {catalogue.advice('setup', namespace, old.address)}"
         )
-    return command
+    if old is None or state.volume_backups.is_read_only(namespace):
+        return command
+    return replace(command, new_password=old.secrets[PASSWORD])
 
 
 async def _set_up(call: http.Call) -> http.Reply:
@@ -103,7 +107,7 @@ async def _set_up(call: http.Call) -> http.Reply:
     command = replace(
         asked, namespace=call.query.namespace, address=asked.address.rstrip("/"), new_password=secrets.token_hex(20)
     )
-    ids = operations_in((await http.commit(call, command, _telling_what_is_left)).outcome)
+    ids = operations_in((await http.commit(call, command, _leaving_the_old_target)).outcome)
     await waiting.succeeded(ids)
     return answer(call, BackupBegunView(waiting.views(ids), ""))
 

@@ -7,7 +7,8 @@ import re
 from volstore.cli_common import arguments
 from volstore.cli_common.output import Failed, complain
 
-_VARIABLE = re.compile(r"""(?:export\s+)?(\w+)\s*=\s*(?:"(.*?)"|'(.*?)'|(.*?))(?:\s+#.*)?""", re.ASCII).fullmatch
+_LINE = r"""(?:export\s+)?((?a:\w+))\s*=\s*(?:"(.*?)"|'(.*?)'|(.*?))(?:\s+#.*)?"""
+_VARIABLE, _WITH_PLAIN_SPACES = re.compile(_LINE).fullmatch, re.compile(_LINE, re.ASCII).fullmatch
 _ESCAPE = re.compile(r'\\[$`"\\]').search
 _PROFILE = re.compile(r"\[[-\w. ]+\]").fullmatch
 _OTHER_NAMES = {"AWS_REGION": "AWS_DEFAULT_REGION", "REGION": "AWS_DEFAULT_REGION"}
@@ -16,7 +17,7 @@ _AS_PRINTED = re.compile(r"^Password +=[ \t]+([0-9a-f]{40})\s*$", re.MULTILINE).
 
 def read_secrets(file: str) -> dict[str, str]:
     """Read lines of the form NAME=VALUE, with quotes and comments as in a shell, or AWS's file with one profile."""
-    from volstore.protocol.backup_jobs import VARIABLES  # This loads msgspec, which the help doesn't need.
+    from volstore.protocol.backup_jobs import PASSWORD, VARIABLES  # This loads msgspec, which the help does without.
 
     text, name = arguments.read_file(file)
     found: dict[str, str] = {}
@@ -33,15 +34,25 @@ def read_secrets(file: str) -> dict[str, str]:
         elif variable not in VARIABLES:
             proxy = ". A proxy belongs into the environment of the node agents" * variable.endswith("_PROXY")
             raise Failed(f"Error in {where}: a target's secrets may set only {', '.join(VARIABLES)}{proxy}")
-        elif _ESCAPE(pair[2] or "") or "\\" in (pair[4] or ""):
-            # Version 0.4.0 kept such a backslash, so neither reading is certain to be the target's password.
-            raise Failed(
-                f"Error in {where}: a shell would drop a backslash of this value. Put the value into single quotes, "
-                "where each character stands for itself. If volstore 0.4.0 has set the target up, keep the backslash"
-            )
         else:
-            found[variable] = pair[2] or pair[3] or pair[4] or ""
+            # A target may have been made with a password that has such a space, and opens only with that password.
+            if variable == PASSWORD and (plain := _WITH_PLAIN_SPACES(line)) and _value(plain) != _value(pair):
+                _warn_of_kept("an unusual space, such as a no-break space,", where, "remove that space")
+                pair = plain
+            if _ESCAPE(pair[2] or "") or "\\" in (pair[4] or ""):
+                _warn_of_kept(
+                    "a backslash that a shell would drop", where, "write the value without it, in single quotes"
+                )
+            found[variable] = _value(pair)
     return found
+
+
+def _value(pair: re.Match[str]) -> str:
+    return pair[2] or pair[3] or pair[4] or ""
+
+
+def _warn_of_kept(what: str, where: str, cure: str) -> None:
+    complain(f"Warning: in {where}, {what} counts as a part of the value. If it isn't meant to, {cure}")
 
 
 def read_password(file: str) -> str:

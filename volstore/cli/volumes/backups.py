@@ -293,7 +293,8 @@ def setup(
     0.18 or later. If the target has backups already, give its password, and `list` shows them.
 
     Run this again to print the password again, to change the secrets, or to read the list anew. Typed by hand, it asks
-    before it leaves a target that has backups, and a setup of the former target undoes that. It needs a management
+    before it leaves a target that has backups, and a setup of the former target undoes that. A new target keeps the
+    password, unless you give another password with --new, or the former target was only read. It needs a management
     token.
     """
     if remove == (target is not None):
@@ -311,6 +312,7 @@ def setup(
             at = at or "02:00"
         elif old["Target"] != target.rstrip("/") and asks(yes) and (count := len(client.get(_BACKUPS))):
             confirm(f"The present target {old['Target']} has {count} backup(s). Leave it for {target}?")
+        old_password = "" if old is None else client.get(f"{_BACKUPS}/password")["Password"]
         body = {"Target": target, "Secrets": secrets, "New": is_new, **_timing(every, keep, at)}
         body |= {} if read_only is None else {"ReadOnly": read_only}
         try:
@@ -337,6 +339,10 @@ def setup(
         )
     if found["OtherNamespaces"]:
         complain(f"The target also has backups of other namespaces: {', '.join(found['OtherNamespaces'])}")
+    if old is not None and old_password != secrets.get(_PASSWORD, password):
+        has_moved = old["Target"] != found["Target"]
+        also = f" Keep the former password too, for the backups in {old['Target']}." if has_moved else ""
+        complain(f"Warning: the password has changed, and the former password doesn't open {found['Target']}.{also}")
     if password:
         complain("Keep the password outside this cluster. Without it, nobody can read the backups.")
     if not (saved or found.get("ReadOnly")):

@@ -68,7 +68,7 @@ class Timing(Command, frozen=True):
 
 class SettingUp(Timing, frozen=True):
     """The base of the commands that begin to test a target, which becomes the namespace's if the test succeeds.
-    `new_password` is random, and is used if neither `secrets` nor the cluster has a password for the target."""
+    The server chooses `new_password`, which is used if neither `secrets` nor the cluster has the target's password."""
 
     address: str = ""
     secrets: dict[str, str] = field(default_factory=dict)
