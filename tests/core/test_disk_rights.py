@@ -15,7 +15,7 @@ from volstore.core.acl.rows import Caller
 from volstore.core.classes.commands import PutGuardedClass
 from volstore.core.commands import DECLARATIONS, management_only
 from volstore.core.facts.commands import RegisterWithFacts, SetFacts
-from volstore.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, RestoreVolume, RevertVolume
+from volstore.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, RestoreVolume, RevertToKept, RevertVolume
 from volstore.core.legacy.commands import PutNode
 from volstore.core.legacy.fall_backs import DeleteVolumeV1
 from volstore.core.lifecycle.actions.first_use import CreateAtFirstUse
@@ -77,6 +77,10 @@ WAYS = {
     "revert": (
         (DeregisterVolume(*OWN), TakeSnapshots("other", (WantedSnapshot("alias", "s"),))),
         RevertVolume(*ALIAS, "s"),
+    ),
+    "undo a revert": (
+        (DeregisterVolume(*OWN), TakeSnapshots("other", (WantedSnapshot("alias", "s"),)), RevertVolume(*ALIAS, "s")),
+        RevertToKept(*ALIAS, DISK),
     ),
     "delete": ((DeregisterVolume(*OWN),), DeleteVolume(*ALIAS, despite_snapshots=True)),
     "older delete": ((DeregisterVolume(*OWN), DeleteSnapshot("prod", "p", SNAPSHOT)), DeleteVolumeV1(*ALIAS)),

@@ -54,6 +54,7 @@ STORE_TEXT = {
     "ReportStanding": "It replaces the standing of one standby, whose texts and addresses are limited.",
     "RestorePiece": FOR_RESTORES,
     "RestoreVolume": "A kept volume counts in its namespace's quota already.",
+    "RevertToKept": "It swaps the disks of a volume and a kept volume, which both count in the quota already.",
     "UpdateDrain": FOR_SCHEDULERS,
 }
 STORE_NO_TEXT = {

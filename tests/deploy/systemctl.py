@@ -25,7 +25,8 @@ def main(units: Path, verb: str, name: str) -> str:
     """Do it, and return why it failed, "" if it didn't."""
     if name.endswith(".timer"):
         return "" if (units / name).exists() else f"there is no {name}"
-    settings = [line.partition("=") for line in (units / f"{name}.service").read_text().splitlines()]
+    lines = (units / f"{name}.service").read_text().replace("\\\n", " ").splitlines()
+    settings = [line.partition("=") for line in lines]
     service = {key: value for key, _, value in settings if not key.startswith("#")}
     files = [value.removeprefix("-") for key, _, value in settings if key == "EnvironmentFile"]
     running = STATE / f"{name}.pid"
@@ -66,6 +67,7 @@ def _run(service: dict[str, str], files: list[str]) -> str:
     """Run a unit of type oneshot to its end."""
     for step in ("ExecStart", "ExecStartPost"):
         command = re.sub("%(.)", lambda found: {"S": "/var/lib", "%": "%"}[found[1]], service[step])
+        command = command.replace("$$", "$")
         # Its output goes to the journal, not to the caller's terminal.
         ended = subprocess.run(shlex.split(command), capture_output=True, check=False, **_surroundings(service, files))
         if ended.returncode:

@@ -39,6 +39,15 @@ def recipe(heading):
     return section.split("```sh\n")[1].split("```")[0]
 
 
+def follow(script, tmp_path):
+    variables = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "HOME": str(tmp_path)}
+    command = [*APART, "bash", "-exc", script]
+    done = subprocess.run(
+        command, cwd=tmp_path, env=variables, capture_output=True, text=True, timeout=590, check=False
+    )
+    assert done.returncode == 0, done.stderr[-3000:]
+
+
 def test_a_copy_with_a_new_password_restores_in_a_rehearsal_that_writes_nothing(tmp_path):
     program("restic")
     script = f"""{CLUSTERS}
@@ -60,9 +69,37 @@ def test_a_copy_with_a_new_password_restores_in_a_rehearsal_that_writes_nothing(
         volstore volume backup list | grep 'good .* of cluster'
         test -z "$(find "$SITE" -newer before)"
     """
-    variables = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "HOME": str(tmp_path)}
-    command = [*APART, "bash", "-exc", script]
-    done = subprocess.run(
-        command, cwd=tmp_path, env=variables, capture_output=True, text=True, timeout=590, check=False
-    )
-    assert done.returncode == 0, done.stderr[-3000:]
+    follow(script, tmp_path)
+
+
+def test_after_a_total_loss_the_recipe_brings_the_data_and_the_settings_back(tmp_path):
+    """The hosts have no replicated storage, so `--hosts` is left out, as the manual says."""
+    program("restic")
+    script = f"""{CLUSTERS}
+        TARGET=$PWD/target
+        mkdir "$TARGET"; echo kept > password.txt; touch s3.env
+        settings() {{ volstore volume backup schedule $1 | grep -E 'Schedule|Kept|Not Backed'; }}
+        begin 1
+        volstore volume backup setup "$TARGET" --new --password-file password.txt --at $LATER --keep 90d
+        for id in db1 web; do volstore volume create $id --class default; within $id 'echo rows > table'; done
+        volstore volume backup schedule --keep-monthly 12
+        volstore volume backup schedule db1 --exclude /cache
+        volstore volume protect db1
+        for id in db1 web; do volstore volume backup create $id; done
+        settings db1 | sed 's/ (its namespace.s)//' > before
+        begin 2
+        {recipe("After the loss of the whole cluster").replace(" --hosts a,b", " 2> told")}
+        within db1 'grep -x rows table'
+        settings db1 | diff before -
+        volstore volume delete db1 2>&1 | grep 'is protected'
+        eval "$(grep -oP 'whole namespace, run .\\K[^`]+' told)"
+        settings | grep '12 monthly'
+
+        nsenter -m -t $agent sh -ec 'volstore mount --class default web /mnt/v; volstore unmount web' 2> warned
+        grep 'Warning: volume web is created empty' warned
+        eval "$(volstore volume status web | grep -oP 'volstore volume revert \\S+ -- web')" 2> reverted
+        within web 'grep -x rows table'
+        eval "$(grep -oP 'To undo this .*: \\K.*' reverted)"
+        within web 'test ! -e table'
+    """
+    follow(script, tmp_path)

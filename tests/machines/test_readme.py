@@ -99,8 +99,10 @@ def test_a_backup_brings_back_a_dropped_table(three):
     three.start_backup_target()
     before = three.committed()
     three.follow(4)
-    three.follow(6, slice(1))
+    assert "PG_VERSION" in three.follow(6, slice(3))
+    three.follow(6, slice(3, None))
     three.sql("drop table rows")
-    three.follow(6, slice(1, None))
+    for words in ("service stop pg", "volume revert pg --from-backup pg", "service start pg"):
+        three.type("a", f"volstore {words}")
     three.commits()
     assert before <= set(three.sql("select number from rows"))

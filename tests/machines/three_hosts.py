@@ -99,12 +99,12 @@ class ThreeHosts:
         """Runs a step's commands. Returns what the last one has printed."""
         for command, turns in commands_of(step)[part]:
             for names in turns:
-                printed = "".join(at_once(*(partial(self._type, name, command) for name in names)))
+                printed = "".join(at_once(*(partial(self.type, name, command) for name in names)))
                 for role, token in re.findall(r"setup (server|node) --join (\S+)", printed):
                     self._words.setdefault(f"{role.upper()}_TOKEN", token)
         return printed
 
-    def _type(self, name, command):
+    def type(self, name, command):
         for word, ours in {**self._words, "50GiB": self.hosts[name].pool.option}.items():
             command = command.replace(word, ours)
         with self.tools.explaining():

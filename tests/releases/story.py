@@ -157,6 +157,10 @@ async def tell(log, machine):
         import story_of_level_13
 
         await story_of_level_13.tell(do)
+    if "revert-to-kept" in do.kinds:
+        import story_of_recoveries
+
+        await story_of_recoveries.tell(do)
     if "take-claim" in do.kinds:
         for chapter in (access, claims, nodes, attachments, host_volumes):
             await chapter(do)

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.releases import trees
+from volstore.core.facts.values import own_facts
 from volstore.core.fsm import Fsm
 from volstore.core.volume_backups import commands
 
@@ -36,4 +37,6 @@ async def test_the_story_applies_every_command_of_backups_and_replicates_a_volum
     await importlib.import_module("story_of_level_12").tell(do)
     await importlib.import_module("story_of_level_13").tell(do)
     assert all(stored.used for stored in do.state.replicas.stored())
+    await importlib.import_module("story_of_recoveries").tell(do)
+    assert own_facts(do.state, do.state.volume("default", "theirs"))["backup_thinning"] == "7 daily"
     assert applied >= {tag for tag, kind in do.kinds.items() if kind.__module__ == commands.__name__} > set()

@@ -33,7 +33,7 @@ def test_a_backup_is_shown_and_restored(page: Page, host: Host) -> None:
     expect(page.locator("main")).to_contain_text("Being reverted")
     host.answer()
     host.answer()
-    expect(card(page, "History")).to_contain_text("files of a backup")
+    expect(card(page, "History")).to_contain_text("reverted to backup db/")
 
     page.goto("#/backups")
     press(page.get_by_role("row", name="db/"), "New volume")

@@ -18,6 +18,7 @@ from volstore.api.common.views import View
 from volstore.api.lifecycle.operations import DETACH, Waiting
 from volstore.api.lifecycle.volumes import answer
 from volstore.api.volumes.endpoints import MISSING_ID
+from volstore.api.volumes.ways_back import ways_back
 from volstore.core.acl.callers import MOUNT, Rights
 from volstore.core.claims.reasons import is_on_a_dead_host
 from volstore.core.history.changes import BINNED, DELETED
@@ -124,15 +125,18 @@ class SummaryView(View):
     `Holders` has the names of the nodes that claim the volume. `HolderIsLost` says that the volume's failover is
     automatic and a node that has it is down, so a claim would start a failover. If the volume doesn't exist,
     `DeletedIndex` is the index at which it was deleted, for good or into the bin. That index is 0 if the volume has
-    gone in another way, or is unknown.
+    gone in another way, or is unknown. `WaysBack` then names each place that has data of that name, with its command,
+    and `HasOlderData` says that a new, empty volume would hide data that somebody may miss.
     """
 
     capacity_bytes: int
     class_: str
     deleted_index: int
     exists: bool
+    has_older_data: bool
     holder_is_lost: bool
     holders: list[str]
+    ways_back: list[str]
 
 
 def _deleted_index(state: State, namespace: str, id: str) -> int:
@@ -148,15 +152,27 @@ def _deleted_index(state: State, namespace: str, id: str) -> int:
 def _summary(namespace: str, id: str, state: State) -> SummaryView:
     volume = state.volume(namespace, id)
     if volume is None:
-        return SummaryView(0, "", _deleted_index(state, namespace, id), exists=False, holder_is_lost=False, holders=[])
+        ways = ways_back(state, namespace, id)
+        return SummaryView(
+            capacity_bytes=0,
+            class_="",
+            deleted_index=_deleted_index(state, namespace, id),
+            exists=False,
+            has_older_data=any(way.is_older for way in ways),
+            holder_is_lost=False,
+            holders=[],
+            ways_back=list(map(str, ways)),
+        )
     disk = state.lifecycle.disk_of(volume)
     return SummaryView(
         capacity_bytes=volume.capacity or volume.requested_capacity_min,
         class_=disk.class_name if disk is not None else "",
         deleted_index=0,
         exists=True,
+        has_older_data=False,
         holder_is_lost=is_on_a_dead_host(state, volume),
         holders=sorted(node_name(state, node_id) for node_id in state.claimed_nodes(volume)),
+        ways_back=[],
     )
 
 

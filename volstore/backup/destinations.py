@@ -136,7 +136,7 @@ def located(address: str) -> tuple[Destination, str]:
         return (Folder(path), "") if path.is_dir() else (Folder(path.parent), path.name)
     bucket, _, rest = address[len(S3) :].partition("/")
     if not _BUCKET.fullmatch(bucket):
-        raise DestinationError(f"{address} names no bucket; write one like s3://backups/volstore")
+        raise DestinationError(f"{address} names no bucket; write one like s3://BUCKET/FOLDER")
     folder, _, name = rest.rpartition("/")
     if not name.endswith(SUFFIX):
         folder, name = rest.strip("/"), ""

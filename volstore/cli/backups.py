@@ -50,7 +50,7 @@ def snapshot() -> None:
 @snapshot.command(
     examples=[
         "volstore operator backup save backup.snap",
-        "volstore operator backup save s3://backups/volstore",
+        "volstore operator backup save s3://registry-backups/main",
         "volstore operator backup save --as-of 14:05 before.snap",
     ]
 )
@@ -160,7 +160,7 @@ def ask_far_back(client: SyncClient, ask: Callable[[SyncClient], T]) -> T:
 
 
 @snapshot.command(
-    "list", examples=["volstore operator backup list s3://backups/volstore", "volstore operator backup list"]
+    "list", examples=["volstore operator backup list s3://registry-backups/main", "volstore operator backup list"]
 )
 @click.argument("place_address", metavar="[PLACE]", required=False, type=click.Path())
 @choice_options
@@ -390,7 +390,7 @@ def _list_backups(place_address: str, paging: Paging, form: Form) -> None:
     )
 
 
-@backup.command("prune", examples=["volstore operator backup prune --keep=336h s3://backups/volstore"])
+@backup.command("prune", examples=["volstore operator backup prune --keep=336h s3://registry-backups/main"])
 @click.argument("place_address", metavar="PLACE", type=click.Path())
 @click.option(
     "--keep", required=True, type=arguments.Duration(), help="How much older than the newest one a backup may be."

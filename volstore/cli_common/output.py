@@ -67,12 +67,13 @@ def show_warnings(listed: str) -> None:
 
 
 @contextmanager
-def failing(doing: str) -> Iterator[None]:
-    """Turn a failed request in the block into Failed, with the message "Error DOING: REASON"."""
+def failing(doing: str, *, with_choices: bool = False) -> Iterator[None]:
+    """Turn a failed request in the block into Failed, with the message "Error DOING: REASON".
+    `with_choices` says that any refusal may list commands to choose from, each on a line of its own."""
     try:
         yield
     except ClientError as error:
-        if isinstance(error, HttpError) and error.reason == AMBIGUOUS:
+        if isinstance(error, HttpError) and (error.reason == AMBIGUOUS or (with_choices and "\n" in error.text)):
             raise _Ambiguous(f"Error {doing}: {error.text}") from None
         raise Failed(f"Error {doing}: {error}") from None
 

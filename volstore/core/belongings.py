@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from volstore.core.claims.rows import Allocation
 from volstore.core.facts.rows import facts_id
 from volstore.core.legacy import bin_obstacles
 from volstore.core.nodes.plugins import release_plugin
@@ -105,6 +106,12 @@ def _some(rows: Iterable[Any], what: str, remedy: str) -> str:
     return "" if first is None else f"{what}, {first.id} among them: {remedy}"
 
 
+def _lasting_allocations(state: State, namespace: str) -> Iterable[Allocation]:
+    """Every mount leaves an ended allocation, and those are deleted with their namespace."""
+    ended_go = state.has(levels.ENDED_ALLOCATIONS_GO)
+    return (row for row in state.allocations(namespace=namespace) if not (ended_go and row.ended))
+
+
 def _so_many(count: int, what: str, remedy: str) -> str:
     return f"{count} {what}: {remedy}" if count else ""
 
@@ -124,7 +131,7 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
         "allocations",
         WORLD,
         Compared("allocation", lambda state: state.allocations(), _by_id),
-        lambda state, name: _some(state.allocations(namespace=name), "allocations", "they must go first"),
+        lambda state, name: _some(_lasting_allocations(state, name), "allocations", "they must go first"),
     ),
     # A volume can't be removed while it has attachments.
     OfCluster(

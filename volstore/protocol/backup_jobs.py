@@ -30,6 +30,8 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta, Struct
 
+from volstore.protocol.volume_facts import FACTS
+
 SETUP, SAVE, RESTORE, PRUNE, CHECK = "backup-setup", "backup", "backup-restore", "backup-prune", "backup-check"
 KINDS = (SETUP, SAVE, RESTORE, PRUNE, CHECK)
 GIVEN, REPORT = "job", "report"
@@ -55,6 +57,12 @@ VARIABLES = (
     "AWS_DEFAULT_REGION",
 )
 """A target's secrets may set only these variables, because some others make restic run a command."""
+
+INHERITANCE = "Inherited"
+"""Under this key, a volume's definition has what the volume inherited, as texts by the names of facts. Version 0.5.0
+and earlier didn't write it."""
+INHERITED, PLUGIN = "inherited_", "plugin"
+"""In `Report.settings`, this begins the name of an inherited value, and names the plugin."""
 
 MOST_BACKUPS = 2000
 """A report names at most this many backups of one repository, the newest."""
@@ -165,7 +173,7 @@ class Save(InRepository, frozen=True, kw_only=True):
 
     source: Source
     definition: dict[str, Any]
-    """The volume's definition without secrets. It goes into the record, for people who have only restic."""
+    """The volume's definition without secrets. It goes into the record, for people and for a recovery."""
     may_create: bool = False
     """The repository has had no backup yet. The job makes it if it is missing, and enters it in the catalogue."""
     owner: Owner | None = None
@@ -231,6 +239,17 @@ class Report(Struct, frozen=True, kw_only=True):
     """Why a prune has removed none of its backups. The job has seen them all after its last try."""
     unrestored: str = ""
     """Names the files that a restore couldn't bring back. All others are on the new disk, beside UNRESTORED_LIST."""
+    settings: dict[str, str] = {}
+    """The settings that the record of a restored backup has (`settings_in`)."""
+
+
+def settings_in(definition: dict[str, Any]) -> dict[str, str]:
+    """Take the volume's facts, what it inherited, and its plugin out of a record's definition."""
+    found = {fact.name: definition.get(fact.api_name) for fact in FACTS} | {PLUGIN: definition.get("PluginID")}
+    if isinstance(inherited := definition.get(INHERITANCE), dict):
+        found |= {INHERITED + name: value for name, value in inherited.items()}
+    texts = {name: str(value).lower() if isinstance(value, bool) else value for name, value in found.items()}
+    return {name: text for name, text in texts.items() if text and isinstance(text, str)}
 
 
 def reported(result: Catalogue | Report) -> dict[str, str]:

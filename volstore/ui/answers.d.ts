@@ -624,6 +624,7 @@ export interface OperationView {
   ModifyTime: number
   Name: string
   Namespace: string
+  Notes: string[]
   PluginID: string
   SnapshotID: string
   State: string

@@ -93,7 +93,8 @@ async def test_a_dead_host_comes_first_with_its_effects_and_its_service(url, cli
 
     await asyncio.to_thread(build)
     lines = await shown(cli)
-    assert lines[:2] == ["1 problem, 4 notices:", "* host db-b is down"]
+    assert lines[:2] == ["1 problem, 5 notices:", "* host db-b is down"]
+    assert any(line.startswith("* notice: no notifications are set up") for line in lines)
     assert lines[2].endswith("volstore node fence -- db-b")
     assert lines[3] == "- the service on volume orders was on node db-b, which is down"
     assert "* notice: volume logs is abnormal on node db-a (up), says its plugin: it is on fire" in lines

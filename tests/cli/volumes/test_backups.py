@@ -34,7 +34,7 @@ async def test_two_commands_lead_to_a_backup_and_one_brings_it_back(password, ru
     assert await run("create copy --from-backup db --class plain") == f'Created volume "copy" from backup {name}\n'
     assert "Its former disk is in the bin" in await run(f"revert db --from-backup {name}")
     assert list(cluster.restic.contents.values()) == ["rows"] * 3
-    assert "created from a backup" in await run("history copy")
+    assert f"created from backup {name}" in await run("history copy")
     assert f"backup {name} made" in await run("history db")
     assert "no damage" in await run("backup check db")
     await run(f"backup delete {name}")
@@ -237,3 +237,22 @@ async def test_setup_and_health_name_a_folder_that_has_kept_the_old_password(pas
     assert f"restic -r {S3}/{name} key passwd" in await run("backup schedule db --json")
     folder.has_other_password = False
     assert "no damage" in await run("backup check db")
+
+
+async def test_a_new_target_keeps_the_password_and_any_change_is_announced(password, run, cli, cluster):
+    await cluster.admin("PUT", "/v1/namespace/lab", {"Name": "lab"})
+    rules = 'plugin { policy = "write" }\nnamespace "*" { capabilities = ["csi-mount-volume"] }'
+    for policy in (await cluster.admin("GET", "/v1/acl/policies"))[1]:  # The node may use the new namespace too.
+        await cluster.admin("PUT", f"/v1/acl/policy/{policy['Name']}", {"Name": policy["Name"], "Rules": rules})
+    await run(f"backup setup {S3} --namespace lab --secrets-file -", stdin=SECRETS)
+
+    async def set_up(address, *more, stdin=b""):
+        done = await cli("volume", "backup", "setup", address, *more, stdin=stdin)
+        assert done.code == 0, done
+        return cluster.restic.places[address].password == password, "the password has changed" in done.stderr
+
+    assert await set_up("/nas") == (True, False)
+    assert await set_up("/other", "--new") == (True, False)
+    assert await set_up("/after-a-theft", "--new", "--password-file", "-", stdin=b"other") == (False, True)
+    assert await set_up("/nas", "--read-only") == (True, True)
+    assert await set_up("/own") == (False, True)

@@ -64,7 +64,7 @@ from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolu
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.joining.commands import JoinNode, JoinServer, ParsedPolicy, PutJoinToken, PutLimitedJoinToken
 from volstore.core.joining.storage_class import AddStorageClass
-from volstore.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, RestoreVolume, RevertVolume
+from volstore.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, RestoreVolume, RevertToKept, RevertVolume
 from volstore.core.kept.making_room import MakeRoom
 from volstore.core.legacy.commands import (
     AdoptRestore,
@@ -427,6 +427,7 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (DeleteKept("default", "v"), {"write"}),
     (EmptyBin("default", "v"), {"write"}),
     (ForgetKept("default", "v"), {"write"}),
+    (RevertToKept("default", "v", "disk"), {"write"}),
     (DeleteClass("fast"), set()),
     (SetSchedule("default", "v", None), {"write"}),
     (RunSchedules(), set()),

@@ -33,6 +33,7 @@ from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import Caller
 from volstore.core.acl.tables import POLICY, TOKEN
 from volstore.core.claims.allocation_commands import DeleteAllocation
+from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import DECLARATIONS, Command, management_only
 from volstore.core.legacy.commands import (
@@ -300,3 +301,15 @@ def test_a_namespace_goes_only_when_nothing_is_in_it(machine: Machine) -> None:
         assert state.namespace_rows.moved_since("web", before)
         assert not state.namespace_rows.moved_since("default", before)
     assert machine.do(RegisterVolumesV1("web", (volume("v"),))).status == 400
+
+
+@pytest.mark.parametrize(
+    ("level", "client_status", "status"), [(13, "complete", 200), (13, "lost", 409), (12, "complete", 409)]
+)
+def test_ended_allocations_are_deleted_with_their_namespace(level: int, client_status: str, status: int) -> None:
+    machine = Machine()
+    machine.done(AdoptLevel(level))
+    machine.done(PutNamespaceV1("web", ""))
+    machine.done(PutAllocationsV1((allocation("b1", namespace="web", client_status=client_status),)))
+    assert machine.do(DeleteNamespace("web")).status == status
+    assert (machine.state.allocation("b1") is None) == (status == 200)

@@ -20,6 +20,12 @@ def test_no_bytes_are_lost_mixed_up_torn_or_left_unseen():
     assert [what for what in _MUST_HAPPEN if not seen[what]] == []
 
 
+def test_a_disk_that_a_revert_takes_from_the_bin_is_safe():
+    acts = ["calm", "create_from_class", "take_snapshot", "revert", "revert", "delete", "undo", "undo"]
+    seen = sum((World(seed, acts).run() for seed in range(12)), Counter())
+    assert min(seen["RevertToKept"], seen["restored"]) > 0
+
+
 def test_no_protected_disk_is_deleted():
     seen = sum((World(seed, [*PROTECTING.split(), "take_snapshot", "revert"]).run() for seed in range(15)), Counter())
     assert min(seen["SetFacts"], seen["restored"]) > 0

@@ -8,7 +8,7 @@ from tests.core.machine import SECOND
 from volstore.core.classes.commands import PutGuardedClass
 from volstore.core.classes.rows import GuardedClass, Schedule
 from volstore.core.facts.commands import SetFacts
-from volstore.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, RestoreVolume, RevertVolume
+from volstore.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, RestoreVolume, RevertToKept, RevertVolume
 from volstore.core.kept.making_room import MakeRoom
 from volstore.core.lifecycle import guards
 from volstore.core.lifecycle.commands import (
@@ -44,7 +44,8 @@ class Users:
         further += (self.bring_back, self.end_kept, self.revert, self.forget_snapshot, self.rename, self.replace)
         self._acts = (self.create, self.delete, *further)
         self._weights = [3, draw.choice((1, 3)), *(draw.choice((0, 1, 1, 4)) for _ in further)]
-        if favourites := [act for act in (*self._acts, self.protect, self.make_room) if act.__name__ in world.favoured]:
+        only_if_favoured = self.protect, self.make_room, self.undo
+        if favourites := [act for act in (*self._acts, *only_if_favoured) if act.__name__ in world.favoured]:
             self._acts, self._weights = favourites, [world.favoured.count(act.__name__) for act in favourites]
             self._ids = self._ids[:2]
         sub_dir = draw.choice([sub_dir for sub_dir in _SUB_DIRS if sub_dir in world.favoured] or _SUB_DIRS)
@@ -276,6 +277,14 @@ class Users:
             if disk is not None and disk in self._witness.once_mounted:
                 self._witness.held_names.add(key_of(row.volume))
             self._witness.seen["dropped for room"] += 1
+
+    def undo(self):
+        """A disk from the bin takes the place of the volume's disk, which is condemned in its turn."""
+        if (row := self._kept()) and (volume := self._world.state.volume(*key_of(row.volume))) is not None:
+            survive = not self._world.driver.takes_snapshots
+            if self._does(RevertToKept(*key_of(volume), row.volume.external_id, survive)):
+                self._witness.pardon(self._witness.disk_of(row.volume))
+                self._witness.condemn(self._witness.disk_of(volume))
 
     def revert(self):
         """The former disk is condemned once the volume has left it."""

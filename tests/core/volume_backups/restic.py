@@ -29,6 +29,8 @@ class Folder:
     volume: str
     backups: dict = field(default_factory=dict)
     """Each backup with the content of its disk, by ID."""
+    definitions: dict = field(default_factory=dict)
+    """The definition in each backup's record, by ID."""
     damage: str = ""
     owners: dict = field(default_factory=dict)
     """The catalogue's claims, by cluster."""
@@ -98,7 +100,9 @@ class Restic:
         )
         gone = tuple(id for id in given.known if id not in folder.backups)
         why = "the file 'db' changed" if made is not None and not made.consistent else ""
+        is_restore = isinstance(given, jobs.Restore)
         return jobs.Report(
+            settings=jobs.settings_in(folder.definitions.get(given.id, {})) if is_restore else {},
             made=made,
             gone=gone,
             repaired=tuple(sorted(folder.repaired)),
@@ -120,7 +124,7 @@ class Restic:
             files=int(bool(content)),
             consistent=given.source.volume not in self.busy or bool(given.pause_seconds),
         )
-        folder.backups[made.id] = made, content
+        folder.backups[made.id], folder.definitions[made.id] = (made, content), given.definition
         return made
 
 

@@ -26,7 +26,7 @@ from volstore.core.backups import pause
 from volstore.core.classes.commands import PutGuardedClass
 from volstore.core.classes.rows import GuardedClass
 from volstore.core.failover.commands import PauseFailover
-from volstore.core.kept.commands import RestoreVolume
+from volstore.core.kept.commands import RestoreVolume, RevertToKept
 from volstore.core.lifecycle.commands import CancelVolumeOperation, CreateVolumes, DeleteVolume, ReportCall
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.volume_backups import catalogue, commands, schedules
@@ -69,7 +69,7 @@ class World(SavingFleet):
         listed = catalogue.backups_of(self.state, "default", draw.choice(IDS))
         saved = draw.choice(listed).saved if listed else None
         name = draw.choice((saved.name, saved.volume)) if saved else "none"
-        running = self.state.lifecycle.unfinished()
+        running, kept = self.state.lifecycle.unfinished(), self.state.kept.named(*key)
         command = draw.choice(
             (
                 *(CreateVolumes((Volume(key[1]),), classes={key: "c"}),) * 3,
@@ -82,6 +82,7 @@ class World(SavingFleet):
                 commands.YieldBackup(*key, draw.random() < 0.5),
                 draw.choice((DeleteVolume(*key), DeregisterVolume(*key))),
                 RestoreVolume(*key, new_id=draw.choice(IDS)),
+                RevertToKept(*key, draw.choice(kept).volume.external_id if kept else "none"),
                 CancelVolumeOperation(draw.choice(running).id) if running else commands.RunBackups(),
             )
         )

@@ -10,7 +10,7 @@ from volstore.core.volume_backups import expiry, ownership, restoring, upkeep
 
 pytestmark = pytest.mark.slow
 _MUST_HAPPEN = ("backup", "backup-restore", "backup-check", "pruned", "restored", "MoveByCopy", "RevertToBackup")
-_MUST_HAPPEN += ("CreateFromBackup", "DeleteBackups", "RestoreVolume", "CancelVolumeOperation")
+_MUST_HAPPEN += ("CreateFromBackup", "DeleteBackups", "RestoreVolume", "RevertToKept", "CancelVolumeOperation")
 
 
 def test_listed_backups_restore_and_no_volume_is_torn():

@@ -13,6 +13,7 @@ from volstore.core.backups import at_stake
 from volstore.core.backups.commands import NoteRecovery
 from volstore.core.classes.commands import PutClass
 from volstore.core.classes.rows import VolumeClass
+from volstore.core.facts.commands import SetFacts
 from volstore.core.failover.commands import PauseFailover
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.volume_backups.commands import (
@@ -128,6 +129,7 @@ def test_a_new_cluster_needs_only_the_target_and_the_password(fleet):
     for id in "vw":
         assert new.finish(CreateFromBackup("default", id, id)).state == "done"
         assert new.read(id) == f"of {id}"
+    new.done(SetFacts("default", "v", {"backup_schedule": ""}))  # It has got the lost cluster's longer schedule back.
     new.write("newer")
     new.live(600)
     assert new.saved_contents() == ["of v", "newer", "newer", "newer"]

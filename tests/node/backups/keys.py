@@ -21,6 +21,13 @@ def _aes_ctr(secret, nonce, data):
     return Cipher(algorithms.AES(secret), modes.CTR(nonce)).encryptor().update(data)
 
 
+def seal(secret, nonce, data):
+    """Encrypt a file as restic does. `secret` has the key for AES, and then the two keys of the MAC."""
+    ciphertext = _aes_ctr(secret[:32], nonce, data)
+    tag = Poly1305.generate_tag(secret[48:] + _aes_ctr(secret[32:48], nonce, bytes(16)), ciphertext)
+    return nonce + ciphertext + tag
+
+
 def cheapen(file, password):
     """Replace the key file by a file with the same password and master key, and with scrypt's lowest cost."""
     key = json.loads(file.read_bytes())
@@ -29,9 +36,7 @@ def cheapen(file, password):
     master_key = _aes_ctr(_derive(password, key)[:32], nonce, sealed[16:-16])
 
     key |= {"N": 2, "r": 1, "p": 1}
-    secret = _derive(password, key)
-    ciphertext = _aes_ctr(secret[:32], nonce, master_key)
-    tag = Poly1305.generate_tag(secret[48:] + _aes_ctr(secret[32:48], nonce, bytes(16)), ciphertext)
-    content = json.dumps(key | {"data": base64.b64encode(nonce + ciphertext + tag).decode()}).encode()
+    content = json.dumps(key | {"data": base64.b64encode(seal(_derive(password, key), nonce, master_key)).decode()})
+    content = content.encode()
     file.with_name(hashlib.sha256(content).hexdigest()).write_bytes(content)
     file.unlink()

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -12,6 +13,7 @@ import pytest
 from tests.csi.world import needs_root, until
 from tests.node.backups import refusing_server, servers
 from tests.node.backups.conftest import FOLDER, PASSWORD, Node, on_small_disk
+from tests.node.backups.far_target import add_history, far_away
 from tests.node.backups.helpers import flip_a_byte, largest, refusal
 from tests.node.backups.servers import REST_PORT, REST_SECRETS, S3_PORT, S3_SECRETS
 from volstore.node.backups import process, repository, restic, target
@@ -96,6 +98,20 @@ def test_a_pack_that_a_server_has_lost_is_noticed_in_spite_of_the_cache(node, mo
         largest(node.repository / "data").unlink()
         report = node.save(parent=parent)
         assert ("does not exist" in report.damage, report.made) == (True, None)
+
+
+def test_a_backup_and_its_prune_download_no_old_snapshot_and_a_check_finds_a_bad_one(node):
+    old = add_history(node, node.first, 50)
+    with far_away(node, 0) as requests:
+        parent = node.save().made.id
+        requests.clear()
+        assert len(node.save(parent=parent).unknown) == 52
+        assert node.do(Prune, folder=FOLDER, forget=(old[0],), known=tuple(old)).gone == (old[0],)
+        assert [request for request in requests if re.match(r"GET .*/snapshots/\w", request)] == []
+        (node.repository / "snapshots" / old[1]).unlink()
+        assert node.save(known=tuple(old[1:])).gone == (old[1],)
+        flip_a_byte(node.repository / "snapshots" / old[2])
+        assert node.do(Check, folder=FOLDER, subset="1/8").damage
 
 
 def test_refused_downloads_are_no_damage_and_a_proxy_is_used(node, monkeypatch):

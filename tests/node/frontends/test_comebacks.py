@@ -149,6 +149,19 @@ def test_a_used_name_gets_no_new_disk_until_its_volume_is_deleted(fleet, keep_de
     assert len(fleet.calls("CreateVolume")) == 2
 
 
+def test_a_missing_volumes_data_is_named_to_a_service_and_to_a_first_use(fleet):
+    host = node(fleet)
+    put_class(fleet, "fast", KeepDeleted="1h")
+    fleet.ask("PUT", "/v1/volume/csi/db/create", {"Volumes": [{"ID": "db", "Class": "fast"}]})
+    fleet.ask("DELETE", "/v1/volume/csi/db/delete")
+
+    code, _, said = host.run("run", "--socket", str(host.socket), "db", "-", "--", "true")
+    assert (code, "its data is in the bin" in said, "volstore volume restore -- db" in said) == (1, True, True), said
+    code, _, said = host.run("mount", "--class", "fast", "db", "-")
+    assert (code, "Warning: volume db is created empty" in said) == (0, True), said
+    assert "Warning" not in host.run("mount", "--class", "fast", "other", "-")[2]
+
+
 def test_a_create_that_the_driver_refuses_leaves_no_order_behind(fleet):
     host = node(fleet)
     put_class(fleet, "fast")

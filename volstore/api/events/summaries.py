@@ -143,6 +143,7 @@ CAUSES = {
     history_changes.MOVED: "it was moved to a standby",
     history_changes.SERVICE_STOPPED: "its service was stopped",
     history_changes.REVERTED: "it was reverted to a snapshot",
+    history_changes.BROUGHT_BACK: "it got a former disk back",
     history_changes.FROM_BACKUP: "it got a new disk with the files of a backup",
     history_changes.TAKEN_OVER: "the host of its other copy took over",
     history_changes.COPY_REPLACED: "one of its copies was replaced",
@@ -205,6 +206,11 @@ def change_words(change: history_changes.Change, state: State | None = None) -> 
     """
     if change.fields and change.fields[0].name == history_changes.FAILURE:
         return history_changes.failure_in(change)
+    if backup := history_changes.backup_in(change):
+        if state is not None:
+            return f"{'created from' if change.came else 'reverted to'} backup {backup}"
+        unnamed = tuple(moved for moved in change.fields if moved.name != history_changes.BACKUP_NAME)
+        return f"{change_words(msgspec.structs.replace(change, fields=unnamed))}: {backup}"
     if change.cause in _BESIDE and not (change.fields or change.came or change.gone):
         return _BESIDE[change.cause]
     if (

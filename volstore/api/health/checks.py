@@ -8,12 +8,14 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from volstore.api.health import registry_backups
 from volstore.api.health.flapping import Flapping
 from volstore.api.health.notifications import of_notifications
 from volstore.api.health.server_hosts import with_too_few_servers
 from volstore.api.joining import renewal_problems
 from volstore.api.operator import health as servers
 from volstore.api.operator.cluster_admin import ServerStatus
+from volstore.api.volumes import ways_back
 from volstore.core.attachments import problems as mounts
 from volstore.core.failover.problems import of_failover
 from volstore.core.group_locks.problems import of_group_locks
@@ -162,7 +164,13 @@ CHECKS = [
         lambda seen, volume: unsaved.of_one(seen.state, volume),
         only_notices=True,
     ),
-    Check(lambda seen: servers.without_backup(seen.state, seen.servers)),
+    Check(
+        lambda seen: ways_back.of_empty_volumes(seen.state, seen.now),
+        lambda seen, volume: ways_back.of_empty_volume(seen.state, volume, seen.now),
+        only_notices=True,
+    ),
+    Check(lambda seen: registry_backups.unencrypted(seen.state, seen.servers), _of_no_volume),
+    Check(lambda seen: registry_backups.without_backup(seen.state, seen.servers), _of_no_volume, only_notices=True),
 ]
 """Causes come before their effects."""
 

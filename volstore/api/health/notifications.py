@@ -26,6 +26,12 @@ ONE_SENDER = declare(
     "Only one server can send notifications.",
     "Run `volstore notify setup --program FILE` on the other servers too.",
 )
+NOT_SET_UP = declare(
+    "no-notifications",
+    NOTICE,
+    "A cluster has services, and sends no notifications.",
+    "Run `volstore notify setup URL`. If something else watches the cluster, run `volstore notify off`.",
+)
 
 
 def of_notifications(state: State, servers: Sequence[ServerStatus]) -> Iterator[Problem]:
@@ -38,5 +44,7 @@ def of_notifications(state: State, servers: Sequence[ServerStatus]) -> Iterator[
         for channel, fault in server.notify_faults.items():
             yield Problem(DELIVERY_FAILS, f"the {channel} fails on the server {server.name}: {fault}", subject=channel)
     senders = [server.name for server in servers if server.notify_program]
+    if servers and not (senders or receivers.url) and next(iter(state.standbys.queues()), None):
+        yield Problem(NOT_SET_UP, "no notifications are set up, so nobody would hear that a service has failed")
     if len(senders) == 1 < len(servers) and not receivers.url:
         yield Problem(ONE_SENDER, f"only the server {senders[0]} can notify you, so nobody would report its death")

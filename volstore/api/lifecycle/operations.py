@@ -18,6 +18,7 @@ from volstore.api.common.paging import Order
 from volstore.api.common.resource import Events, Resource, Right
 from volstore.api.common.schemas import PLUGIN_ID
 from volstore.api.common.views import View
+from volstore.api.volume_backups import recovered
 from volstore.common.text import bytes_text
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.core.backups import pause
@@ -56,7 +57,8 @@ class OperationView(View):
     `Step` tells people what the operation is doing or waiting for. `Executor` is the node of its present or last
     attempt. `Code` and `Error` describe the last failure. `CSIName` is the driver's name of the disk or snapshot.
     `FollowedBy` is the ID of the expansion that follows if the driver made a copy too small. `DoneBytes` and
-    `TotalBytes` say how far a job has come, and are 0 if that is unknown.
+    `TotalBytes` say how far a job has come, and are 0 if that is unknown. After the recovery of a volume from
+    another cluster's backup, `Notes` tell people which of its settings have come back.
     """
 
     attempt: int
@@ -75,6 +77,7 @@ class OperationView(View):
     modify_time: int
     name: str
     namespace: str
+    notes: list[str]
     plugin_id: str
     snapshot_id: str
     state: str
@@ -103,6 +106,7 @@ def operation_view(operation: VolumeOperation, executor_name: str = "") -> Opera
         modify_time=operation.modify_time,
         name=operation.name,
         namespace=operation.namespace,
+        notes=[],
         plugin_id=operation.plugin_id,
         snapshot_id=operation.snapshot_id,
         state=operation.state,
@@ -121,6 +125,8 @@ def followed_by(operation: VolumeOperation) -> str:
 
 def named_view(state: State, operation: VolumeOperation) -> OperationView:
     view = operation_view(operation, node_name(state, operation.executor) if operation.executor else "")
+    if notes := recovered.notes(state, operation):
+        return replace(view, notes=notes)
     if operation.state == QUEUED and pause.holds(state, operation):
         return replace(view, step=f"{pause.reason(state)}, so {pause.WAITS}")
     if operation.state == QUEUED and operation.is_job and (awaited := job_kind(operation).waits_for(state, operation)):

@@ -13,11 +13,11 @@ from volstore.core.lifecycle.disks import lives
 from volstore.core.lifecycle.rows import VolumeOperation
 from volstore.core.state import State
 from volstore.core.store import levels
-from volstore.core.volume_backups import catalogue, jobs, ownership, restoring, saving, settings
+from volstore.core.volume_backups import catalogue, jobs, ownership, recovering, restoring, saving, settings
 from volstore.core.volumes.rows import Volume
 from volstore.core.volumes.validation import modes_and_capabilities
 from volstore.protocol import backup_jobs
-from volstore.protocol.backup_jobs import Check, Prune, Restore, Save, Setup, Source
+from volstore.protocol.backup_jobs import INHERITANCE, Check, Prune, Restore, Save, Setup, Source
 from volstore.protocol.volume_facts import BACKUP_PAUSE, CLASS, NEVER_PAUSE, for_the_api
 
 
@@ -75,7 +75,7 @@ def _given(state: State, job: VolumeOperation) -> msgspec.Struct:
     return Save(
         **where,
         source=source,
-        definition=_definition(volume) | for_the_api(facts),
+        definition=_definition(volume) | for_the_api(facts) | {INHERITANCE: recovering.inherited(state, volume)},
         may_create=not row.is_made,
         owner=ownership.claim(state, row),
         parent=row.parent if any(saved.id == row.parent for saved in row.staying) else "",

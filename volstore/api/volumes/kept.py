@@ -26,6 +26,7 @@ from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.other_disks import used_bytes
 from volstore.api.volumes.restoring import EXTERNAL_ID
 from volstore.api.volumes.snapshot_survival import independent_copy_parameters, snapshots_survive
+from volstore.common.text import bytes_text
 from volstore.core.acl.callers import WRITE_VOLUME
 from volstore.core.facts.values import protects
 from volstore.core.kept import bin, snapshot_sources
@@ -166,9 +167,12 @@ async def _forget(call: http.Call) -> http.Reply:
 
 class _Revert(Struct, frozen=True):
     snapshot: str = ""
+    disk: str = ""
 
 
-_REVERT: http.Object[_Revert] = http.Object(_Revert, {"Snapshot": ("snapshot", NAME)}, passed=http.REQUESTS)
+_REVERT: http.Object[_Revert] = http.Object(
+    _Revert, {"Snapshot": ("snapshot", NAME), "ExternalID": ("disk", http.Text(longest=4096))}, passed=http.REQUESTS
+)
 
 
 def _check_source(call: http.Call, volume: Volume, snapshot: VolumeSnapshot, *, by_id: bool) -> None:
@@ -202,12 +206,31 @@ async def _knowing_the_plugin(call: http.Call, command: kept_commands.RevertVolu
     )
 
 
+async def _before_swap(call: http.Call, command: kept_commands.RevertToKept) -> kept_commands.RevertToKept:
+    await call.barrier()
+    state = call.service.registry.state
+    volume, row = state.volume(command.namespace, command.id), kept_commands.meant_by(state, command)
+    if volume is None or not isinstance(row, KeptVolume):
+        return command
+    if isinstance(row, DamagedVolume):
+        call.remarks.append(f"files may be missing, because operation {row.operation_id} had begun to delete that disk")
+    if 0 < (size := lives.known_size(state, row.volume)) < lives.known_size(state, volume):
+        call.remarks.append(f"that disk has only {bytes_text(size)}, which is less than volume {volume.id} had")
+    await make_way(call, command.namespace, command.id, for_good=True)
+    return replace(command, snapshots_survive=snapshots_survive(state, volume))
+
+
 async def _revert(call: http.Call) -> http.Reply:
-    waiting, snapshot = Waiting(call), http.read_json(call.body, _REVERT).snapshot
-    if not snapshot:
+    waiting, asked = Waiting(call), http.read_json(call.body, _REVERT)
+    if not (asked.snapshot or asked.disk):
         raise ApiError(400, "validation: missing Snapshot: the name or ID of the snapshot to go back to")
+    if asked.snapshot and asked.disk:
+        raise ApiError(400, "validation: give a Snapshot, or the ExternalID of a disk in the bin, but not both")
     key = call.query.namespace, call.path_id(MISSING_ID)
-    done = await http.commit(call, kept_commands.RevertVolume(*key, snapshot), _knowing_the_plugin)
+    if asked.disk:
+        await http.commit(call, kept_commands.RevertToKept(*key, asked.disk), _before_swap)
+        return await lifecycle_volumes.finished(call, waiting, (), [key])
+    done = await http.commit(call, kept_commands.RevertVolume(*key, asked.snapshot), _knowing_the_plugin)
     return await lifecycle_volumes.finished(call, waiting, operations_in(done.outcome), [key])
 
 
@@ -264,7 +287,7 @@ REVERT = http.Write(
     name="revertVolume",
     before_body=lifecycle_volumes.may_change,
     denial=lifecycle_volumes.WRITES,
-    summary="Give a volume a copy of one of its snapshots as its disk; the former disk goes to the bin",
+    summary="Give a volume a copy of one of its snapshots, or a disk from the bin; the former disk goes to the bin",
     answer=lifecycle_volumes.CreatedView,
     parameters=(http.NAMESPACE, DETACH, http.WAIT),
     statuses=(404, 501, 502),

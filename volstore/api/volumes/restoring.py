@@ -16,6 +16,7 @@ from volstore.api.lifecycle import registering
 from volstore.api.operator.cluster_admin import ClusterAdmin
 from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.other_disks import refuse_to_guess
+from volstore.api.volumes.ways_back import can_swap, ways_back
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.core.facts.commands import RegisterWithFacts
 from volstore.core.facts.values import advice, own_facts
@@ -64,22 +65,12 @@ def restore_volume(admin: ClusterAdmin) -> http.Admin:
         )
         call.audited.concerns((f"{command.namespace}/{command.id}",))
         await call.barrier()
-        refuse_to_guess(call, command)
-        kept = meant_by(call.service.registry.state, command)
-        is_chosen = bool(command.external_id or command.new_id)
-        if isinstance(kept, Refusal) and is_chosen:
-            raise ApiError(*kept)
-        if isinstance(kept, Refusal):
-            view = await _from_the_log(call, admin, command)
-        elif kept.is_whole or is_chosen:
-            view = await _from_the_state(call, command, kept)
-        else:
-            try:
-                view = await _from_the_log(call, admin, command, kept.volume.external_id)
-            except ApiError as error:
-                if error.status not in (404, 410):
-                    raise
-                view = await _from_the_state(call, command, kept)
+        try:
+            view = await _restore(call, admin, command)
+        except ApiError as error:
+            if error.status in (404, 409, 410):
+                error.text += _other_ways(call, command, error.text)
+            raise
         return http.Reply(json=http.Json(encode(view)), headers={"X-Nomad-Index": str(view.index)})
 
     return http.Admin(
@@ -98,6 +89,31 @@ def restore_volume(admin: ClusterAdmin) -> http.Admin:
     )
 
 
+async def _restore(call: http.Call, admin: ClusterAdmin, command: RestoreVolume) -> RestoredVolumeView:
+    refuse_to_guess(call, command)
+    kept = meant_by(call.service.registry.state, command)
+    is_chosen = bool(command.external_id or command.new_id)
+    if isinstance(kept, Refusal):
+        if is_chosen:
+            raise ApiError(*kept)
+        return await _from_the_log(call, admin, command)
+    if not (kept.is_whole or is_chosen):
+        try:
+            return await _from_the_log(call, admin, command, kept.volume.external_id)
+        except ApiError as error:
+            if error.status not in (404, 410):
+                raise
+    return await _from_the_state(call, command, kept)
+
+
+def _other_ways(call: http.Call, command: RestoreVolume, refusal: str) -> str:
+    """The lines that follow a refusal. They leave out the commands that the refusal has given already."""
+    state = call.service.registry.state
+    ways = ways_back(state, command.namespace, command.id, sees_all=call.caller.rights(state).acl.management)
+    lines = "".join(f"\n* {way}" for way in ways if way.command not in refusal)
+    return f"\nData of this name is in these places:{lines}" if lines else ""
+
+
 async def _from_the_state(call: http.Call, command: RestoreVolume, kept: KeptVolume) -> RestoredVolumeView:
     if call.caller.restricted:
         _check_caller(call, kept.volume)
@@ -107,7 +123,7 @@ async def _from_the_state(call: http.Call, command: RestoreVolume, kept: KeptVol
     try:
         done = await http.commit(http.further(call), replace(command, external_id=kept.volume.external_id))
     except http.Refused as refused:
-        if refused.reason == VOLUME_EXISTS and not command.new_id:
+        if refused.reason == VOLUME_EXISTS and not (command.new_id or can_swap(call.service.registry.state, kept)):
             refused.text += (
                 f". To get it in place of the registered one, first run {advice('volume deregister', kept.volume)}"
             )
@@ -162,7 +178,9 @@ async def _from_the_log(
 
 
 def _deleted(id: str) -> ApiError:
-    return ApiError(409, f"volume {id} was deleted with its disk: only a snapshot of it brings its data back")
+    return ApiError(
+        409, f"volume {id} was deleted with its disk: only a snapshot of it or a backup brings its data back"
+    )
 
 
 def _exists(id: str) -> ApiError:
@@ -188,7 +206,8 @@ async def _last_row(
         raise _deleted(id)
     if gone and not later and gone[0].cause == BINNED and not external_id:
         raise ApiError(
-            409, f"volume {id} was deleted, and has left the bin: only a snapshot of it brings its data back"
+            409,
+            f"volume {id} was deleted, and has left the bin: only a snapshot of it or a backup brings its data back",
         )
     for removal in (*reversed(later), *gone):
         try:

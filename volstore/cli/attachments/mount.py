@@ -237,5 +237,7 @@ def _show(said: Iterator[dict[str, Any]]) -> None:
             echo(line["Text"])
         elif line.get("Kind") == "waits":
             complain(f"waits: {line['Text']}")
+        elif line.get("Kind") == "warning":
+            complain(f"Warning: {line['Text']}")
         elif line.get("Kind") == "step" and sys.stderr.isatty():
             complain(overview.step_in_words(line["Text"]))

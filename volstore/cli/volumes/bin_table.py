@@ -39,6 +39,13 @@ def advice(words: str, row: Row, **options: str) -> str:
     return command_line(words, row["ID"], **elsewhere, **options)
 
 
+def tell_how_to_undo(client: SyncClient, volume_id: str) -> None:
+    """After a revert, print the command that gives the volume its former disk back."""
+    for row in [row for row in kept_volumes(client, volume_id) if row["Why"] == "reverted"][-1:]:
+        undo = advice("volume revert", row, **{"from-bin": row["ExternalID"]})
+        complain(f"To undo this until {date(row['DestroyTime'])}: {undo}")
+
+
 def date(nanoseconds: int) -> str:
     return f"{datetime.fromtimestamp(nanoseconds // 10**9, UTC):%Y-%m-%d %H:%M} UTC"
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from volstore.cli.volumes.operations import begin, follow
+from volstore.cli.volumes import bin_table
+from volstore.cli.volumes.operations import begin, follow, show_notes
 from volstore.cli.volumes.overview import read_overview, warn_of_pool
 from volstore.cli.volumes.waits import once_unmounted
 from volstore.cli_common.output import complain, echo, failing
@@ -19,7 +20,8 @@ def _restored(client: SyncClient, volume_id: str, route: str, body: dict[str, An
     restore = answer["Operations"][-1]
     if not follow(client, {"Operations": [restore]} if detach else answer, detach=detach):
         return ""
-    return str(restore["Name"] or client.get(f"/v1/operation/{segment(restore['ID'])}")["Name"])
+    show_notes(done := client.get(f"/v1/operation/{segment(restore['ID'])}"))
+    return str(done["Name"])
 
 
 def create(
@@ -41,6 +43,7 @@ def revert(client: SyncClient, volume_id: str, backup: str, node: str, *, detach
     with failing("reverting volume"):
         if name := _restored(client, volume_id, "from-backup", {"Backup": backup, "Revert": True}, node, detach):
             echo(f'Reverted volume "{volume_id}" to backup {name}. Its former disk is in the bin.')
+            bin_table.tell_how_to_undo(client, volume_id)
 
 
 def move(client: SyncClient, volume_id: str, node: str, *, detach: bool) -> None:

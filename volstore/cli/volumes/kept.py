@@ -87,12 +87,14 @@ def restore(client: SyncClient, volume_id: str, new_id: str, disk: str) -> None:
     `volume bin list` shows what can come back. If several disks have had the ID, you must choose one with --disk. For
     a deregistered volume that isn't listed, a server's log must reach back to that; `volstore operator backup list`
     shows how far each one does.
+
+    Snapshots and backups come back with `volume create` or `volume revert`. A refusal lists those that exist.
     """
     # This is imported here, because the other commands read no backups and start faster without it.
     from volstore.cli.backups import ask_far_back
 
     path = _path(volume_id, "restore")
-    with failing("restoring volume"):
+    with failing("restoring volume", with_choices=True):
         answer, headers = ask_far_back(
             client, lambda patient: patient.ask("PUT", path, {"new_id": new_id, "external_id": disk})
         )
@@ -104,36 +106,54 @@ def restore(client: SyncClient, volume_id: str, new_id: str, disk: str) -> None:
 
 @click.command(
     cls=SingleDash,
-    short_help="Take a volume back to a snapshot or a backup.",
-    examples=["volstore volume revert db1 monday", "volstore volume revert db1 --from-backup db1/20261226-0200"],
+    short_help="Take a volume back to a snapshot, a backup or a former disk.",
+    examples=[
+        "volstore volume revert db1 monday",
+        "volstore volume revert db1 --from-backup db1/20261226-0200",
+        "volstore volume revert db1 --from-bin vol-db1-3f9a",
+    ],
 )
 @click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
 @click.argument("snapshot", metavar="[SNAPSHOT]", required=False)
 @click.option("--from-backup", "backup", metavar="VOLUME[/TIME]", help="Go back to this backup, or to the newest.")
+@click.option("--from-bin", "disk", metavar="EXTERNAL-ID", help="Go back to this disk, which `volume bin list` shows.")
 @click.option(
     "--node", metavar="NODE", default="", help="With --from-backup: make the disk where this node reaches it."
 )
 @detach_option
 @connected
 def revert(
-    client: SyncClient, volume_id: str, snapshot: str | None, backup: str | None, node: str, detach: bool
+    client: SyncClient,
+    volume_id: str,
+    snapshot: str | None,
+    backup: str | None,
+    disk: str | None,
+    node: str,
+    detach: bool,
 ) -> None:
-    """Give the volume with exactly this ID the content of one of its snapshots (name or ID), or of a backup. It is
-    refused while the volume is in use, and nobody can mount the volume meanwhile.
+    """Give the volume with exactly this ID the content of one of its snapshots (name or ID), of a backup, or of a disk
+    in the bin that has had this ID. It is refused while the volume is in use, and nobody can mount the volume
+    meanwhile.
 
-    The volume gets a new disk. The former disk goes to the bin, for its class's keep_deleted or else for a day, and
-    `volume restore ID --as NEW-ID` brings it back.
+    The volume gets another disk. The former disk goes to the bin, for its class's keep_deleted or else for a day.
+    --from-bin undoes the revert, and `volume restore ID --as NEW-ID` brings the former disk back beside the volume.
     """
-    if backup is not None and snapshot is None and volume_id:
+    if [snapshot, backup, disk].count(None) != 2 or disk == "" or not volume_id or (node and backup is None):
+        raise click.UsageError(
+            "give an ID with a SNAPSHOT, with --from-backup or with --from-bin; --node goes with --from-backup"
+        )
+    if backup is not None:
         from_backup.revert(client, volume_id, backup, node, detach=detach)
         return
-    if snapshot is None or backup is not None or node:
-        raise click.UsageError("give an ID with a SNAPSHOT, or with --from-backup; --node goes with --from-backup")
     with failing("reverting volume"):
-        warn_of_snapshots(_snapshots_called(client, volume_id, snapshot))
-        answer = once_unmounted(lambda: begin(client, "PUT", _path(volume_id, "revert"), {}, {"Snapshot": snapshot}))
+        if snapshot is not None:
+            warn_of_snapshots(_snapshots_called(client, volume_id, snapshot))
+        body = {"Snapshot": snapshot} if disk is None else {"ExternalID": disk}
+        answer = once_unmounted(lambda: begin(client, "PUT", _path(volume_id, "revert"), {}, body))
         if follow(client, answer, detach=detach):
-            echo(f'Reverted volume "{volume_id}" to snapshot "{snapshot}". Its former disk is in the bin.')
+            source = f'snapshot "{snapshot}"' if disk is None else f'disk "{disk}"'
+            echo(f'Reverted volume "{volume_id}" to {source}. Its former disk is in the bin.')
+            bin_table.tell_how_to_undo(client, volume_id)
 
 
 def _snapshots_called(client: SyncClient, volume_id: str, name_or_id: str) -> list[dict[str, Any]]:

@@ -103,7 +103,8 @@ def create(
     With the directory plugin, --clone is not for a running database: if files change during the copy, the new
     volume is marked as inconsistent.
 
-    A backup can be restored into any class. The volume appears once its files are restored and verified.
+    A backup can be restored into any class. The volume appears once its files are restored and verified. A volume of
+    another cluster that keeps its name gets its settings back, unless this cluster only reads the target.
     """
     if hosts and (node or snapshot or clone or not (class_name or backup)):
         raise click.UsageError("--hosts needs --class or --from-backup, and excludes --node and other sources")

@@ -133,6 +133,12 @@ def _steps() -> Iterator[Callable[[Operation], None]]:
         timer.join()
 
 
+def show_notes(operation: Mapping[str, Any]) -> None:
+    """Servers before 0.6.0 have no notes."""
+    for note in operation.get("Notes") or ():
+        complain(note)
+
+
 def operation_table(operations: Sequence[dict[str, Any]]) -> None:
     now = time.time()
     rows = [
@@ -205,6 +211,7 @@ def wait(client: SyncClient, operation_id: str) -> None:
         # Ask once without retries, so that a server that can't be reached is an error at once.
         client.get(_path(operation_id))
         wait_for(client, operation_id)
+        show_notes(client.get(_path(operation_id)))
     echo(f"Operation {operation_id} is done")
 
 

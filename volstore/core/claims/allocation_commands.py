@@ -359,13 +359,17 @@ def _delete_allocation(state: State, command: DeleteAllocation) -> Refusal | Non
     refusal = check_delete_allocation(state, command)
     if refusal is not None:
         return refusal
-    state.remove_allocation(command.id)
-    _move_plugins(state, command.id)
-    changes = ClaimChanges(state)
-    for volume in state.volumes_claimed_by(command.id):
-        changes.show(volume, command.id)
-    changes.put()
+    delete_allocation(state, command.id)
     return None
+
+
+def delete_allocation(state: State, id: str) -> None:
+    state.remove_allocation(id)
+    _move_plugins(state, id)
+    changes = ClaimChanges(state)
+    for volume in state.volumes_claimed_by(id):
+        changes.show(volume, id)
+    changes.put()
 
 
 def _may_delete_allocation(state: State, rights: Rights, command: DeleteAllocation) -> bool:

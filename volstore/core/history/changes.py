@@ -75,7 +75,7 @@ CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME = "condition", "proof", "snap
 abnormal, how it is known that the host of the ended claims is off, the volume's own schedule, and a snapshot that was
 taken or deleted."""
 BACKUP_NAME = "backup"
-"""The name of a text like those above: a backup of the volume's data that was made or deleted."""
+"""The name of a text like those above: a backup of the volume's data that was made, deleted or restored."""
 COPIES = "current_copies"
 """The name of another such text: the hosts on which a replicated volume has current copies."""
 FAILURE = "failure"
@@ -172,8 +172,22 @@ class ChangeContext(Frozen, frozen=True):
     proof: str = ""
 
 
-def addition(context: ChangeContext) -> bytes:
+def _from_backup(name: str) -> tuple[FieldMoved, ...]:
+    return (FieldMoved(BACKUP_NAME, msgspec.Raw(_encode("")), msgspec.Raw(_encode(name))),)
+
+
+def backup_in(change: Change) -> str:
+    """Return the name of the backup from which the change has given the volume its data, or ""."""
+    names = (values(moved) for moved in change.fields if moved.name == BACKUP_NAME and change.cause == FROM_BACKUP)
+    return next((name[1] for name in names if name), "")
+
+
+def addition(context: ChangeContext, backup: str = "") -> bytes:
     """The encoded change that adds a volume. Fields with default values are left out."""
+    if backup:
+        return _encode(
+            (context.index, context.date, context.at, context.cause, context.who, True, _from_backup(backup))
+        )
     return _encode((context.index, context.date, context.at, context.cause, context.who, True))
 
 
@@ -183,11 +197,12 @@ def difference(
     new: Volume | None,
     claimants: Collection[str] | None,
     users_of: Callable[[list[str]], Users] | None = None,
+    backup: str = "",
 ) -> bytes | None:
     """Return the encoded change from `old` to `new`, or None if there is nothing to record.
 
     `claimants` is explained in `events.VolumeChanged`. If `users_of` is given, the users of the allocations whose
-    claims changed are recorded too.
+    claims changed are recorded too. `backup` names the backup from which the volume has got its data.
     """
     index, date, at, cause, who = context.index, context.date, context.at, context.cause, context.who
     if new is None:
@@ -201,6 +216,8 @@ def difference(
         return None
     if claims and users_of and (users := users_of([moved.allocation_id for moved in claims[:MOST_WITH_USERS]])):
         fields += _users_moved(users)
+    if backup:
+        fields += _from_backup(backup)
     if context.proof:
         fields += (FieldMoved(PROOF, msgspec.Raw(_encode("")), msgspec.Raw(_encode(context.proof))),)
     if more:

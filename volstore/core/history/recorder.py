@@ -47,7 +47,7 @@ def _users_of(state: Present, allocation_ids: list[str]) -> history_changes.User
 class Recorder:
     """Writes the changes of volumes into `table`. Call `begin` before each command is applied."""
 
-    __slots__ = ("_caller", "_cause", "_context", "_failures", "bounds", "table")
+    __slots__ = ("_backups", "_caller", "_cause", "_context", "_failures", "bounds", "table")
 
     def __init__(self) -> None:
         self.table = Histories()
@@ -55,6 +55,7 @@ class Recorder:
         self._caller: Caller | None = None
         self._cause = history_changes.REQUEST
         self._context: history_changes.ChangeContext | None = None
+        self._backups: dict[tuple[str, str], str] = {}
         self._failures: dict[tuple[str, str], tuple[int, str]] = {}
 
     def bound(self, row: HistoryBounds) -> None:
@@ -77,6 +78,10 @@ class Recorder:
         """
         self._context = replace(self._context_of(state), proof=proof)
 
+    def name_backup(self, key: tuple[str, str], name: str) -> None:
+        """Name the backup from which the volume is about to get its data. Its next change records the name."""
+        self._backups[key] = name
+
     @property
     def caller(self) -> Caller | None:
         """The caller of the present command."""
@@ -96,7 +101,8 @@ class Recorder:
         if self._failures and new is not None and (failure := self._failures.get((new.namespace, new.id))):
             context = replace(context, cause=failure[0], proof=failure[1])
         users_of = partial(_users_of, state) if state.has(levels.USERS_IN_HISTORY) else None
-        change = history_changes.difference(context, old, new, claimants, users_of)
+        backup = self._backups.pop((volume.namespace, volume.id), "") if self._backups else ""
+        change = history_changes.difference(context, old, new, claimants, users_of, backup)
         if change is not None:
             self.table.add((volume.namespace, volume.id), change, context.index, context.at, gone=new is None)
 
@@ -115,7 +121,9 @@ class Recorder:
         context = self._context_of(state)
         change = history_changes.addition(context)
         for volume in volumes:
-            self.table.add((volume.namespace, volume.id), change, context.index, context.at)
+            key = volume.namespace, volume.id
+            own = history_changes.addition(context, self._backups.pop(key, "")) if self._backups else change
+            self.table.add(key, own, context.index, context.at)
 
     def note(self, state: Present, key: tuple[str, str], name: str, old: str, new: str) -> None:
         """Record a change of a volume's CONDITION, SNAPSHOT_SCHEDULE or SNAPSHOT_NAME."""

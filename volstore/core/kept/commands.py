@@ -13,7 +13,7 @@ from volstore.core.classes.rules import hides_a_secret
 from volstore.core.commands import Command, Declaration, in_namespace
 from volstore.core.facts.values import advice, protection_refusal
 from volstore.core.history.changes import BROUGHT_BACK, REQUEST
-from volstore.core.kept import bin, keeping
+from volstore.core.kept import bin, keeping, reverting
 from volstore.core.kept.rows import KeptVolume
 from volstore.core.lifecycle import guards
 from volstore.core.lifecycle.actions import creating, deleting, snapshots
@@ -21,7 +21,7 @@ from volstore.core.lifecycle.commands import begins_time_in_bin
 from volstore.core.lifecycle.disks import lives, parameters
 from volstore.core.lifecycle.disks.lives import may_change_disk, may_write
 from volstore.core.lifecycle.queue import operations, placement
-from volstore.core.lifecycle.rows import Root, VolumeSnapshot, full_operation
+from volstore.core.lifecycle.rows import CallResult, Root, VolumeSnapshot, full_operation
 from volstore.core.quota import namespace_full
 from volstore.core.rules import Refusal, Result, operations_begun, quoted, short
 from volstore.core.state import State
@@ -340,4 +340,67 @@ Declaration(
     cause=REQUEST,
     quota=_revert_quota,
     names=lambda command: [in_namespace(command.namespace, command.id)],
+)
+
+
+class RevertToKept(AboutKept, frozen=True, tag="revert-to-kept"):
+    """Swap a volume's disk for a disk of the same ID in the bin. That undoes a revert, or a delete after which the ID
+    has got a new volume. `snapshots_survive` means the same as in RevertVolume."""
+
+    snapshots_survive: bool = False
+
+    in_bin: ClassVar[bool] = True
+
+
+def suits(state: State, row: KeptVolume, volume: Volume) -> bool:
+    """Whether the kept disk can be used with the volume's definition, which a revert leaves as it is."""
+    if row.volume.plugin_id != volume.plugin_id or not volume.external_id:
+        return False
+    former, present = state.lifecycle.disks.get(row.disk), state.lifecycle.disk_of(volume)
+    if former is not None and present is not None and former.class_name and former.class_name == present.class_name:
+        return modes_and_capabilities(row.volume)[2] == modes_and_capabilities(volume)[2]
+    return row.volume.create_index == volume.create_index
+
+
+def _revert_to_kept(state: State, command: RevertToKept) -> Refusal | None:
+    volume, row = state.volume(command.namespace, command.id), meant_by(state, command)
+    if isinstance(row, Refusal):
+        return row
+    disk = row.volume.external_id
+    if volume is None:
+        instead = advice("volume restore", row.volume, disk=disk)
+        return Refusal(404, f"volume not found: {short(command.id)}; to bring it back with that disk, run {instead}")
+    if not suits(state, row, volume):
+        instead = advice("volume restore --as NEW-ID", row.volume, disk=disk)
+        return Refusal(409, f"validation: that disk's volume had another class or other modes: run {instead}")
+    if _taker(state, row) is not None:
+        return Refusal(409, f"validation: the disk {quoted(disk)} is that of another volume now")
+    if (bar := guards.barred(state, *row.disk)) is not None:
+        return Refusal(409, f"the disk {quoted(disk)} can't come back now: {guards.bar_words(bar)}")
+    if (making := state.lifecycle.creating(volume.namespace, volume.id)) is not None:
+        return Refusal(409, f"operation {making.id} is making a disk for volume {volume.id}: wait for it, or cancel it")
+    if (
+        refusal := protection_refusal(state, volume)
+        or guards.use_refusal(state, volume)
+        or deleting.use_refusal(state, volume)
+    ):
+        return refusal
+    snapshots.make_way(state, volume)
+    state.kept.delete(row.id, state.index)
+    former = row.volume
+    result = CallResult(id=disk, size=former.capacity, context=former.context, topologies=former.topologies)
+    reverting.swap_disk(state, volume, result, snapshots_survive=command.snapshots_survive)
+    return None
+
+
+Declaration(
+    RevertToKept,
+    apply=_revert_to_kept,
+    level=13,
+    may=lambda state, rights, command: (
+        _may_change(state, rights, command) and may_change_disk(state, rights, command.namespace, command.id)
+    ),
+    cause=BROUGHT_BACK,
+    names=_names,
+    fresh_time=begins_time_in_bin,
 )

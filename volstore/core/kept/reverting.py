@@ -44,9 +44,13 @@ def late_refusal(state: State, create: VolumeOperation) -> Refusal | None:
     return None
 
 
-def swap_disk(
-    state: State, volume: Volume, revert: VolumeOperation, result: CallResult, cause: int = BY_A_REVERT
-) -> Volume:
+def finish(state: State, volume: Volume, revert: VolumeOperation, result: CallResult) -> Volume:
+    """Give the volume the copy of its snapshot."""
+    state.recorder.begin(revert.caller, BY_A_REVERT)
+    return swap_disk(state, volume, result, snapshots_survive=full_operation(revert).snapshots_survive)
+
+
+def swap_disk(state: State, volume: Volume, result: CallResult, *, snapshots_survive: bool) -> Volume:
     """Give the volume the new disk, and put its former disk into the bin. The volume's facts and the rest of its
     definition stay, because Terraform would replace a volume whose source or requested capacity had changed."""
     keep = keep_deleted_of(class_of(state, volume)) or KEPT_WITHOUT_A_BIN
@@ -54,10 +58,9 @@ def swap_disk(
         keeping.as_kept(state, volume, REVERTED),
         destroy_at=state.counted_from + keep,
         destroy_date=state.stamp + keep,
-        despite_snapshots=full_operation(revert).snapshots_survive,
+        despite_snapshots=snapshots_survive,
     )
     keeping.store(state, former)
-    state.recorder.begin(revert.caller, cause)
     reverted = replace(
         dated(volume),
         external_id=result.id,

@@ -6,6 +6,7 @@ from msgspec import field
 
 from volstore.core.acl.commands import description_errors, errors_refusal, name_errors
 from volstore.core.belongings import namespace_obstacle
+from volstore.core.claims.allocation_commands import delete_allocation
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.history.changes import REQUEST
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE, Choice, FullNamespace, Namespace, TaskRules
@@ -88,6 +89,8 @@ def _delete_namespace(state: State, command: DeleteNamespace) -> Refusal | None:
         return Refusal(404, f"namespace not found: {name}")
     if obstacle := namespace_obstacle(state, command.name):
         return Refusal(409, f"namespace {name} has {obstacle}")
+    for allocation in list(state.allocations(namespace=command.name)):  # Only ended allocations can be left.
+        delete_allocation(state, allocation.id)
     state.remove_namespace(command.name)
     return None
 

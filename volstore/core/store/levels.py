@@ -154,7 +154,7 @@ INVENTORIES = 12
 SERVICES_KEEP_VOLUMES = 12
 """A service loses a volume only at its owner's request, even while no host is in its queue."""
 OWN_PASSWORDS = 12
-"""A namespace that leaves a shared backup target for a new target gets a new password."""
+"""A namespace that leaves a shared backup target for a new target gets the password that the server chose."""
 RIGHTS_FOR_BACKUP_SCHEDULES = 12
 """A volume's schedule of backups prunes backups, so setting it needs the same rights as deleting them."""
 FAILURES_IN_HISTORY = 12
@@ -175,6 +175,14 @@ WAITING_JOBS_BEGIN = 12
 RECOVERY_PAUSES_REPLICAS = 12
 """After a recovery, as after a restore, replicated volumes don't fail over until failover is resumed."""
 
+RECOVERED_SETTINGS = 13
+"""A volume that is recovered from another cluster's backup gets its settings back (volume_backups/recovering.py)."""
+BACKUPS_IN_HISTORY = 13
+"""A volume's history names the backup from which the volume got its data."""
+REVERTS_FROM_THE_BIN = 13
+"""A volume can be given one of its disks from the bin."""
+ENDED_ALLOCATIONS_GO = 13
+"""Ended allocations don't keep their namespace from being deleted, and are deleted with it."""
 FINDINGS = 13
 """A standby's inventory has findings, such as data that isn't on the service's volumes."""
 UPDATED_HOLDERS_RETURN = 13

@@ -18,7 +18,7 @@ from volstore.core.backups import pause
 from volstore.core.belongings import remove_volume
 from volstore.core.claims.changes import ClaimChanges, free_node
 from volstore.core.classes.rows import MANUAL
-from volstore.core.facts.values import advice, is_protected, set_facts
+from volstore.core.facts.values import advice, is_protected, own_facts, set_facts
 from volstore.core.history.changes import FROM_BACKUP, REQUEST
 from volstore.core.kept import bin, keeping, reverting
 from volstore.core.lifecycle import rows as lifecycle_rows
@@ -31,7 +31,7 @@ from volstore.core.replicas.room import DATA
 from volstore.core.rules import short
 from volstore.core.state import State
 from volstore.core.store import levels
-from volstore.core.volume_backups import catalogue, jobs, losses, saving
+from volstore.core.volume_backups import catalogue, jobs, losses, recovering, saving
 from volstore.core.volume_backups.rows import Scratch
 from volstore.core.volumes.rows import Volume
 from volstore.protocol.backup_jobs import RESTORE, UNRESTORED_LIST, Report
@@ -101,6 +101,9 @@ def _written(state: State, job: lifecycle_rows.VolumeOperation, report: Report) 
     elif report.damage:
         jobs.stop(state, job, f"repository {row.folder} is damaged: {reported.damage}", lifecycle_rows.FAILED)
     else:
+        if recovering.is_recovery(state, job, row):
+            job = lifecycle_rows.full_operation(job)
+            job = replace(job, facts=job.facts | recovering.noted(report.settings))
         operations.requeue(state, replace(job, parameters=job.parameters | {"written": "true"}))
 
 
@@ -215,17 +218,24 @@ def _finish(state: State, row: Scratch, job: lifecycle_rows.VolumeOperation, scr
     state.recorder.begin(job.caller, REQUEST)
     remove_volume(state, scratch)
     state.volume_backups.scratch.remove(row.key)
+    facts, backup = lifecycle_rows.full_operation(job).facts, job.name if state.has(levels.BACKUPS_IN_HISTORY) else ""
+    recovered = recovering.possible(state, scratch, facts) if recovering.RECOVERS in facts else None
+    state.recorder.begin(job.caller, FROM_BACKUP)
+    state.recorder.name_backup((job.namespace, job.volume_id), backup)
     if volume is None:
-        state.recorder.begin(job.caller, FROM_BACKUP)
         whole = replace(keeping.without_claims(scratch), id=job.volume_id, name=job.volume_id)
-        keeping.register_again(state, whole, lifecycle_rows.full_operation(job).facts)
+        keeping.register_again(state, whole, facts if recovered is None else recovered)
     else:
         disk = lifecycle_rows.CallResult(
             id=scratch.external_id, size=scratch.capacity, context=scratch.context, topologies=scratch.topologies
         )
-        reverting.swap_disk(state, volume, job, disk, FROM_BACKUP)
+        volume = reverting.swap_disk(
+            state, volume, disk, snapshots_survive=lifecycle_rows.full_operation(job).snapshots_survive
+        )
         made = state.lifecycle.disks.rows[scratch.plugin_id, scratch.external_id]
         state.lifecycle.put_disk(replace(made, volume_id=volume.id))
+        if recovered is not None:
+            set_facts(state, volume, recovered | own_facts(state, volume))
     operations.end(state, job, lifecycle_rows.DONE)
 
 

@@ -149,7 +149,7 @@ class BackupJobs:
                 being_filled(directory, job.id, self._home / "last-restore"),
             ):
                 try:
-                    await repository.restore(listing.pairs[restore.id], directory, job.progress)
+                    definition = await repository.restore(listing.pairs[restore.id], directory, job.progress)
                 except PartlyRestored as partly:
                     if not restore.may_be_partial:
                         raise partly.error from None
@@ -158,7 +158,7 @@ class BackupJobs:
         except NotNew:
             text = f"the new volume {restore.mount} has files already, and a restore overwrites nothing"
             raise JobFailed(f"{text}: check the parameters of its class", _REFUSED) from None
-        return Report()
+        return Report(settings=backup_jobs.settings_in(definition))
 
 
 def _partial_report(partly: PartlyRestored) -> Report:

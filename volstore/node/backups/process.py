@@ -35,7 +35,9 @@ _CLEAN_UP_SECONDS = 0.4
 """How long restic gets after SIGTERM to remove its lock. A service may be waiting for the volume meanwhile."""
 _DEATH_SECONDS = 0.6
 _LOOK_SECONDS = 1.0
-_TELLING_BYTES = 1 << 20
+_TELLING_BYTES = 1 << 16
+"""Reading so many bytes counts as progress. That is more than the answers of a target that only refuses, and less than
+what a far target delivers in a minute of small files, such as snapshots."""
 _CHANGE_DIRECTORY = ("/bin/sh", "-c", 'cd "$1" && shift && exec "$@"', "restic")
 """A shell enters the working directory. `Popen` would block the node agent if that directory's storage is dead."""
 

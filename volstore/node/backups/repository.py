@@ -108,12 +108,15 @@ class Repository:
     async def create(self) -> None:
         await self._run("init", patience=OPEN_SECONDS)
 
-    async def look(self, patience: float | None = None, *, cached: bool = False) -> Listing | None:
+    async def look(self, patience: float | None = None) -> Listing | None:
         """Return the repository's snapshots, or None if there is no repository. This writes nothing, so it also works
-        with a target that is full or locked. With `cached`, a snapshot that was once read isn't read again."""
-        arguments = ("snapshots", "--json", "--no-lock", *(() if cached else ("--no-cache",)))
+        with a target that is full or locked.
+
+        The target is always asked which snapshots it has, but a snapshot that is in the cache isn't downloaded again,
+        because each costs a request. `check` has no cache, and so finds a snapshot that has gone bad in the target.
+        """
         try:
-            output = await self._run(*arguments, patience=patience or OPEN_SECONDS)
+            output = await self._run("snapshots", "--json", "--no-lock", patience=patience or OPEN_SECONDS)
         except ResticFailed as error:
             if error.code == NO_REPOSITORY:
                 return None
@@ -125,8 +128,8 @@ class Repository:
         snapshots = _decoded(output, list[Snapshot], "list of snapshots")
         return Listing(snapshots, is_complete=is_complete, folder=self._folder)
 
-    async def look_again(self, *, cached: bool = False) -> Listing:
-        if (found := await self.look(cached=cached)) is None:
+    async def look_again(self) -> Listing:
+        if (found := await self.look()) is None:
             raise ResticFailed(f"the repository {self.place} has gone away", NO_REPOSITORY, Output())
         return found
 
@@ -200,7 +203,7 @@ class Repository:
             raise ResticFailed(f"{self.place} lacks the snapshot that restic has just written", FAILED, output)
         origin = Origin(batches.close(self._restic.home, self.place), self._folder, data[0].tree)
         await self.add_note(RECORD_TAG, backup, Record(backup, top, definition), *tags_of(origin))
-        if backup.id not in (await self.look_again(cached=True)).good:
+        if backup.id not in (await self.look_again()).good:
             raise ResticFailed(f"the new backup hasn't arrived in {self.place}: was the target away?", 0, Output())
 
     async def add_note(self, tag: str, in_tags: msgspec.Struct, in_file: msgspec.Struct, *more_tags: str) -> None:
@@ -212,18 +215,20 @@ class Repository:
         arguments = ("--json", "--force", "--stdin", f"--stdin-filename={name}", *(f"--tag={tag}" for tag in tags))
         return _made(await self._run("backup", *arguments, text=content)).snapshot_id
 
-    async def restore(self, pair: Pair, directory: str, progress: Progress | None = None) -> None:
-        """Write the backup of a record into a new volume's directory, and read it back. Also raises PartlyRestored.
+    async def restore(self, pair: Pair, directory: str, progress: Progress | None = None) -> dict[str, Any]:
+        """Write the backup of a record into a new volume's directory, read it back, and return the saved volume's
+        definition. Also raises PartlyRestored.
 
         This takes no lock, so that neither a full target nor a stale lock keeps data from coming back. restic checks
         all that it reads, so a prune at the same time could only make the restore fail.
         """
-        top: TopDirectory | None = None
+        record: Record | None = None
         failure: Damaged | ResticFailed | None = None
         try:
-            top = await self._top_of(pair)
+            record = await self._record_of(pair)
         except Damaged as damage:
             failure = damage
+        top = record.top_directory if record is not None else None
         paths = [] if failure is None else ["/ (only its owner and mode)"]
         try:
             if top is None or not top.empty:
@@ -239,17 +244,17 @@ class Repository:
             await top_directory.write(directory, top)
         if failure is not None:
             raise PartlyRestored(paths, failure)
+        return record.definition if record is not None else {}
 
-    async def _top_of(self, pair: Pair) -> TopDirectory | None:
-        """Read the top directory from a backup's record. Return None if a repair or a rewrite has taken that file."""
+    async def _record_of(self, pair: Pair) -> Record | None:
+        """Read the file of a backup's record. Return None if a repair or a rewrite has taken that file."""
         try:
-            record = _decoded(await self._run("dump", "--no-lock", pair.record.id, f"/{NOTE_FILE}"), Record, "record")
+            return _decoded(await self._run("dump", "--no-lock", pair.record.id, f"/{NOTE_FILE}"), Record, "record")
         except ResticFailed as error:
             if not (pair.record.original and (error.code == 0 or "not found in snapshot" in str(error))):
                 raise
             log.warning("top_directory_not_restored", backup=pair.backup.id[:8], reason=str(error))
             return None
-        return record.top_directory
 
     async def _restore_files(
         self, id: str, top: TopDirectory | None, directory: str, progress: Progress | None

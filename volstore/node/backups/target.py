@@ -153,7 +153,7 @@ class Target:
     async def _entries_if_any(self, patience: float | None = None) -> list[Entry] | None:
         """Return the catalogue's entries, oldest first, or None if there is no catalogue."""
         try:
-            found = await self.repository(CATALOGUE).look(patience, cached=True)
+            found = await self.repository(CATALOGUE).look(patience)
         except Damaged as damage:
             raise self._damaged_catalogue(damage) from None
         except ResticFailed as error:

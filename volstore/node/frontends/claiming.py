@@ -11,13 +11,14 @@ import contextlib
 import re
 import time
 import uuid
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Any, TypeVar
 
 import msgspec
+import structlog
 
 from volstore.client import segment
 from volstore.common.retry import Backoff, until_done
@@ -29,6 +30,8 @@ from volstore.node.registry import ANSWER_SECONDS, OperationRuns, Refused, Regis
 from volstore.node.work import RegistryUnavailable, is_hold
 from volstore.protocol import refusals, volume_users
 from volstore.protocol.work import READ, WRITE, Claim, Work
+
+log = structlog.get_logger()
 
 # An allocation is `running` before it claims its volume. It becomes `complete` once the servers know that nothing of
 # its mount is left, whoever released the claim. Nomad's commands wait for that state during a drain, and they find a
@@ -249,9 +252,9 @@ class OtherDisk(RequestFailed):
 class Update:
     """One line of progress for the client that made a request.
 
-    The usual values of `kind` are "step" for a completed step, "waits" for a reason to wait, and "path" for the final
-    mount point. `index` is the log index at which a claim was granted or released. `details` are further fields of the
-    line.
+    The usual values of `kind` are "step" for a completed step, "waits" for a reason to wait, "warning", and "path" for
+    the final mount point. `index` is the log index at which a claim was granted or released. `details` are further
+    fields of the line.
     """
 
     kind: str
@@ -260,12 +263,18 @@ class Update:
     details: dict[str, Any] | None = None
 
 
-def lost_text(namespace: str, volume: str) -> str:
+def command_for(words: str, namespace: str, volume: str) -> str:
+    return command_line(words, volume, **({} if namespace == "default" else {"namespace": namespace}))
+
+
+def lost_text(namespace: str, volume: str, ways_back: Sequence[str]) -> str:
     """Return the message for a volume that this host has used and that the servers don't list."""
-    options = {} if namespace == "default" else {"namespace": namespace}
+    way = f"get it back with {command_for('volume restore', namespace, volume)},"
+    if ways_back:
+        way = f"its data is {'; '.join(ways_back)};"
     return (
-        f"volume {volume} isn't registered, but this host has used it, so no empty disk is made in its place: get it "
-        f"back with {command_line('volume restore', volume, **options)}, or start anew with volstore volume create"
+        f"volume {volume} isn't registered, but this host has used it, so no empty disk is made in its place: "
+        f"{way} or start anew with volstore volume create"
     )
 
 
@@ -278,6 +287,8 @@ class Summary(msgspec.Struct, frozen=True, rename="pascal"):
     holders: list[str]
     volume_class: str = msgspec.field(name="Class")
     holder_is_lost: bool = False
+    has_older_data: bool = False
+    ways_back: tuple[str, ...] = ()
 
 
 class _Disk(msgspec.Struct, frozen=True):
@@ -321,6 +332,7 @@ class Claiming:
         """
         failures, said, was_taken = 0, "", False
         failed: type[RequestFailed] = NothingMade
+        warnings: set[str] = set()
         while True:
             if why := why_give_up():
                 raise failed(why)
@@ -336,7 +348,7 @@ class Claiming:
                         raise before(self.lacks_policy(wanted)) from None
                     failed = before
                     raise
-                index = await self._claim_or_create(wanted, allocation_id, resume=resume)
+                index = await self._claim_or_create(wanted, allocation_id, warnings, resume=resume)
             except Refused as error:
                 why, reason = str(error), error.reason
                 self.failovers.note(wanted.namespace, wanted.volume, awaited=reason == refusals.FAILING_OVER)
@@ -362,6 +374,8 @@ class Claiming:
                 why, reason = f"the registry can't be asked: {error}", ""
             else:
                 self.failovers.note(wanted.namespace, wanted.volume, awaited=False)
+                for warning in warnings:
+                    yield Update("warning", warning)
                 yield Update("step", "claimed", index)
                 return
             failures += 1
@@ -379,7 +393,9 @@ class Claiming:
             f'csi-mount-volume in namespace "{wanted.namespace}"'
         )
 
-    async def _claim_or_create(self, wanted: WantedMount, allocation_id: str, *, resume: bool) -> int:
+    async def _claim_or_create(
+        self, wanted: WantedMount, allocation_id: str, warnings: set[str], *, resume: bool
+    ) -> int:
         try:
             return await self._claim(wanted, allocation_id, resume=resume)
         except Refused as error:
@@ -387,7 +403,7 @@ class Claiming:
                 raise
         self.creating.add((wanted.namespace, wanted.volume))
         try:
-            await self.ask_to_create(wanted)
+            await self.ask_to_create(wanted, warn=warnings.add)
         except OperationRuns as error:
             raise Refused(
                 409, _SERVERS_WORDS.sub(r"it is being created by operation \1", str(error)), refusals.NOT_YET
@@ -407,15 +423,27 @@ class Claiming:
         except RegistryUnavailable as error:
             raise RequestFailed(f"the registry can't be asked: {error}") from None
 
-    async def ask_to_create(self, wanted: WantedMount, *others: str) -> None:
+    async def ask_to_create(
+        self, wanted: WantedMount, *others: str, warn: Callable[[str], None] = lambda text: None
+    ) -> None:
         """Send the request that creates the volume if it is missing. Raises Refused and RegistryUnavailable.
 
         `others` are the further volumes of a service, which has no `options`. They are part of the same request, so
-        that the servers put replicated volumes on the same hosts.
+        that the servers put replicated volumes on the same hosts. If a new volume would hide older data of its name,
+        that is logged, and `warn` is told.
         """
+        is_copy = any(name in ("Snapshot", "Clone") for name, _ in wanted.options)
         for id in (wanted.volume, *others):
             if await self.is_lost(wanted.namespace, id):
-                raise Refused(409, lost_text(wanted.namespace, id), refusals.NEVER)
+                ways_back = await self.ways_back(wanted.namespace, id)
+                raise Refused(409, lost_text(wanted.namespace, id, ways_back), refusals.NEVER)
+            if not is_copy and (summary := await self._summary_if_any(wanted.namespace, id)) and summary.has_older_data:
+                warning = (
+                    f"volume {id} is created empty, although the bin or the backups have older data of that name: "
+                    f"{command_for('volume status', wanted.namespace, id)} shows how to get that data back"
+                )
+                log.warning("volume_begins_empty", reason=warning)
+                warn(warning)
         path, node_id = f"/v1/volume/csi/{segment(wanted.volume)}", self._registry.identity.id
         parameters = {"namespace": wanted.namespace, "wait": _CREATE_WAIT}
         volume = {"Class": wanted.volume_class, "RequestedCapacityMin": wanted.size}
@@ -436,6 +464,19 @@ class Claiming:
             return msgspec.json.decode(answer.text, type=Summary)
         except msgspec.DecodeError as error:
             raise RegistryUnavailable(f"its answer can't be read: {error}") from None
+
+    async def _summary_if_any(self, namespace: str, volume: str) -> Summary | None:
+        """For advice, which must not hide the answer to the request itself if the servers don't give it."""
+        try:
+            return await self.summary(namespace, volume)
+        except (Refused, RegistryUnavailable) as error:
+            log.info("volume_summary_unknown", volume=volume, reason=str(error))
+            return None
+
+    async def ways_back(self, namespace: str, volume: str) -> Sequence[str]:
+        """Name the places that have data of a missing volume, each with its command, as far as the servers say."""
+        summary = await self._summary_if_any(namespace, volume)
+        return summary.ways_back if summary is not None else ()
 
     async def present_work(self) -> Work:
         """Ask the servers for the node's work. Raises RegistryUnavailable."""

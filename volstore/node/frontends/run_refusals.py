@@ -6,10 +6,11 @@ service is down.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import structlog
 
-from volstore.common.text import command_line
-from volstore.node.frontends.claiming import RequestFailed
+from volstore.node.frontends.claiming import RequestFailed, command_for
 from volstore.node.frontends.turns import Run
 from volstore.node.holds import hold_starters
 from volstore.node.holds.hold_names import unit_of
@@ -61,11 +62,12 @@ def forget_refusals(keeper: RefusalKeeper, run: Run) -> None:
 class VolumeMissing(RequestFailed):
     """One of a run's volumes isn't registered. The text ends with the ways to get it back."""
 
-    def __init__(self, run: Run, volume: str, why: str) -> None:
-        where = {} if run.wanted.namespace == "default" else {"namespace": run.wanted.namespace}
-        super().__init__(
-            f"{why}; {command_line('volume bin list', volume, **where)} shows whether its data is kept, and "
-            f"{command_line('volume restore', volume, **where)} brings that back; to start with an empty disk, run "
-            "volstore volume create"
-        )
+    def __init__(self, run: Run, volume: str, why: str, ways_back: Sequence[str]) -> None:
+        if ways_back:
+            ways = f"its data is {'; '.join(ways_back)}"
+        else:  # The servers may be too old to say, or the backup target may not be set up yet.
+            verbs = "volume restore", "volume backup list"
+            restore, backups = (command_for(verb, run.wanted.namespace, volume) for verb in verbs)
+            ways = f"to get its data back, try {restore}, or look for a backup with {backups}"
+        super().__init__(f"{why}; {ways}; to start with an empty disk, run volstore volume create")
         self.volume = volume

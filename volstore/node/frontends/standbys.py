@@ -334,7 +334,8 @@ class LocalStandbys:
                 raise RegistryUnavailable(str(error)) from None
             if error.reason == NO_VOLUME:
                 missing = next((volume for volume in others if str(error).endswith(f" {volume}")), wanted.volume)
-                raise run_refusals.VolumeMissing(run, missing, str(error)) from None
+                ways_back = await self._holds.claiming.ways_back(wanted.namespace, missing)
+                raise run_refusals.VolumeMissing(run, missing, str(error), ways_back) from None
             if error.reason == UNKNOWN_FIELD:
                 raise RequestFailed("a service with several volumes needs servers of version 0.3.0 or later") from None
             raise RequestFailed(

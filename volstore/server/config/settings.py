@@ -95,7 +95,7 @@ def backup_doubt(place: str) -> str:
     """Return why no backup can be saved at a result of `backup_place`, or "" if that is a bucket or may be a folder."""
     if place.startswith(S3) or not re.match(r"\s*[A-Za-z][A-Za-z0-9+.-]*://", place):
         return ""
-    return f"{place!r} is neither a folder nor a bucket, so each backup will fail; write one like s3://backups/volstore"
+    return f"{place!r} is neither a folder nor a bucket, so each backup will fail; write one like s3://BUCKET/FOLDER"
 
 
 def between(read: Callable[[str], Any], low: str, high: str) -> Callable[[str], Any]:

@@ -353,7 +353,7 @@ def _register(
     )
     volume: Volume
     if (reverted := reverting.volume_of(state, create)) is not None:
-        volume = reverting.swap_disk(state, reverted, create, result)
+        volume = reverting.finish(state, reverted, create, result)
     else:
         if state.has(levels.CREATES_IN_HISTORY):
             state.recorder.begin(state.recorder.caller, CREATED)

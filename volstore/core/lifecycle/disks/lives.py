@@ -112,6 +112,11 @@ def was_made_here(state: State, volume: Volume) -> bool:
     return disk is not None and bool(disk.csi_name)
 
 
+def has_first_disk(state: State, volume: Volume) -> bool:
+    """Whether the volume has the disk that began with it, and so was neither restored nor reverted."""
+    return born(state, volume.plugin_id, volume.external_id) == volume.create_index
+
+
 def pin(state: State, volume: Volume) -> FullDisk:
     """Store the birth, owner and size of the volume's disk, so that they are still known when the volume is gone.
 

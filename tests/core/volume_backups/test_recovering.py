@@ -1,0 +1,131 @@
+"""A volume that is recovered under its own name in a new cluster gets its settings back."""
+
+import pytest
+
+from tests.core.lifecycle.fleet import NODES
+from tests.core.volume_backups.saving_fleet import ADDRESS, SavingFleet
+from volstore.api.volume_backups.recovered import notes
+from volstore.core.classes.commands import PutGuardedClass
+from volstore.core.classes.rows import GuardedClass
+from volstore.core.facts.commands import SetFacts
+from volstore.core.facts.values import own_facts
+from volstore.core.failover.device_commands import SetFenceDevice
+from volstore.core.failover.rows import Switch
+from volstore.core.lifecycle.commands import CreateVolumes
+from volstore.core.volume_backups import commands
+from volstore.core.volumes.rows import Volume
+from volstore.protocol.backup_jobs import INHERITANCE, PASSWORD
+
+DAY, V, KEY = 24 * 3600 * 10**9, ("default", "v"), {PASSWORD: "drawn"}
+OWN = {"backup_exclude": "/cache", "backup_schedule": "every 1h, kept for 168h", "failover": "automatic"}
+OWN |= {"protected": "true"}
+RECOVER = commands.CreateFromBackup(*V, "v")
+
+
+def cluster(places=None, level=13, **of_class):
+    fleet = SavingFleet(places, begun_later=7 * (places is not None), level=level)
+    fleet.done(PutGuardedClass(GuardedClass(name="c", plugin_id="p", default_size=5, **of_class)))
+    for node_id in NODES:  # Otherwise no node may mount an automatic volume.
+        fleet.done(SetFenceDevice(node_id, Switch(program="fence_apc", options={"plug": node_id})))
+    return fleet
+
+
+def create(fleet):
+    fleet.finish(CreateVolumes((Volume("v"),), classes={V: "c"}))
+
+
+def lost(facts=OWN, tuning=None, **of_class):
+    """Returns the target that a lost cluster has left."""
+    fleet = cluster(**of_class)
+    create(fleet)
+    fleet.set_up()
+    fleet.done(SetFacts(*V, facts))
+    fleet.done(commands.TuneBackups("default", **tuning or {}))
+    fleet.save("rows")
+    return fleet.places
+
+
+def rebuilt(places, *, read_only=False, level=13):
+    fleet = cluster(places, level)
+    fleet.finish(commands.SetUpBackupsWithMode("default", address=ADDRESS, secrets=KEY, read_only=read_only))
+    return fleet
+
+
+def restored(fleet, command=RECOVER):
+    """The volume's facts after the restore, and what the user is told."""
+    done = fleet.finish(command)
+    assert (done.state, fleet.read(command.id)) == ("done", "rows")
+    assert fleet.restored().state.digest() == fleet.state.digest()
+    return own_facts(fleet.state, fleet.volume(command.id)), " ".join(notes(fleet.state, done))
+
+
+def change_record(places, change):
+    (folder,) = places[ADDRESS].folders.values()
+    (definition,) = folder.definitions.values()
+    change(definition)
+
+
+def test_the_volumes_own_settings_come_back_and_count():
+    fleet = rebuilt(lost())
+    facts, told = restored(fleet)
+    assert facts == OWN
+    assert ('protected = "true"' in told, "service install" in told, "haven't" in told) == (True, True, False)
+    fleet.live(3600)
+    assert fleet.given[-1].exclude == ("/cache",)
+
+
+def test_what_the_volume_inherited_becomes_its_own_so_that_nothing_is_pruned_earlier():
+    tuning = {"keep": 90 * DAY, "thinning": "12 monthly", "at": 4 * 3600}
+    facts, told = restored(rebuilt(lost({}, tuning, protected=True, failover="automatic")))
+    assert facts == {
+        "backup_schedule": "every 24h, kept for 2160h",
+        "backup_thinning": "12 monthly",
+        "failover": "automatic",
+        "protected": "true",
+    }
+    options = "--every=24h --keep=2160h --keep-daily=0 --keep-weekly=0 --keep-monthly=12 --at=04:00"
+    assert f"`TZ=UTC volstore volume backup schedule {options}`" in told
+
+
+def test_a_volume_goes_on_following_a_class_and_a_namespace_that_are_as_before():
+    assert restored(rebuilt(lost({})))[0] == {}
+
+
+@pytest.mark.parametrize(
+    ("id", "how"), [("copy", {}), ("v", {"read_only": True}), ("v", {"level": 12})], ids=["copy", "rehearsal", "level"]
+)
+def test_only_a_recovery_gets_the_settings(id, how):
+    assert restored(rebuilt(lost(), **how), commands.CreateFromBackup("default", id, "v")) == ({}, "")
+
+
+def test_a_volume_that_was_created_too_early_gets_them_with_its_first_revert_only():
+    fleet = rebuilt(lost())
+    create(fleet)
+    fleet.done(SetFacts(*V, {"backup_exclude": "/tmp"}))
+    facts, told = restored(fleet, revert := commands.RevertToBackup(*V, "v"))
+    assert facts == OWN | {"backup_exclude": "/tmp"}
+    assert 'another plugin: backup_exclude = "/cache"' in told
+    fleet.done(SetFacts(*V, dict.fromkeys(OWN, "")))
+    assert restored(fleet, revert) == ({}, "")
+
+
+def test_the_record_of_an_earlier_release_has_only_the_volumes_own_settings():
+    change_record(places := lost(), lambda definition: definition.pop(INHERITANCE))
+    facts, told = restored(rebuilt(places))
+    assert (facts, "that backups stay long enough" in told) == (OWN, True)
+
+
+def test_a_setting_that_can_not_come_back_is_named_and_fails_no_restore():
+    odd = {"BackupThinning": "often", "SnapshotSchedule": "every 1h, kept for 2h", "PluginID": "other"}
+    change_record(places := lost(), lambda definition: definition.update(odd))
+    facts, told = restored(rebuilt(places))
+    assert (facts, 'backup_thinning = "often", snapshot_schedule =' in told) == (OWN, True)
+    change_record(places, dict.clear)
+    facts, told = restored(rebuilt(places))
+    assert (facts, "Set them again" in told) == ({}, True)
+
+
+def test_a_better_schedule_that_the_owner_has_given_the_new_namespace_counts():
+    fleet = rebuilt(lost({}))
+    fleet.done(commands.ScheduleBackups("default", DAY // 2, 90 * DAY))
+    assert restored(fleet)[0] == {}

@@ -1,0 +1,158 @@
+"""Lists every place that has data of a volume's name: the bin, the snapshots and the backups, each with its command.
+
+Each of these has a verb of its own, and whoever has tried the wrong verb must not conclude that the data is gone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from itertools import islice
+from typing import NamedTuple
+
+from volstore.common.text import command_line
+from volstore.core.classes.rows import GuardedClass
+from volstore.core.facts.values import advice
+from volstore.core.kept import snapshot_sources
+from volstore.core.kept.commands import suits
+from volstore.core.kept.keeping import in_remade_namespace
+from volstore.core.kept.rows import KeptVolume
+from volstore.core.lifecycle.disks import lives
+from volstore.core.lifecycle.rows import SECOND
+from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.problem import NOTICE, Problem, declare, label
+from volstore.core.state import State
+from volstore.core.store import levels
+from volstore.core.volume_backups import catalogue, ownership
+from volstore.core.volume_backups.catalogue import Listed
+from volstore.core.volumes.rows import Volume, dates
+
+BEGAN_EMPTY = declare(
+    "began-empty",
+    NOTICE,
+    "A volume was created empty, while the bin or the backups have older data of its name.",
+    "Stop what uses the volume before you get that data back. If the volume is meant to be new, this notice ends "
+    "after a week.",
+)
+_NOTICED_FOR = 7 * 24 * 3600 * SECOND
+_MOST_NOTICES = 20
+_NAMED = 3
+"""Only so many disks in the bin are named, and the backups of so many volumes that have had the name."""
+
+
+class Way(NamedTuple):
+    """`is_older` says that this is the data of an earlier volume of the name, which somebody may miss."""
+
+    place: str
+    command: str
+    is_older: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.place}: {self.command}"
+
+
+def ways_back(state: State, namespace: str, id: str, *, sees_all: bool = False) -> list[Way]:
+    """With `sees_all`, the list also has what a deleted namespace of the same name has left."""
+    named, volume = Volume(id, namespace=namespace), state.volume(namespace, id)
+    return [
+        *_from_the_bin(state, named, volume, sees_all=sees_all),
+        *_from_snapshots(state, named, volume),
+        *_from_backups(state, named, volume, sees_all=sees_all),
+    ]
+
+
+def can_swap(state: State, row: KeptVolume) -> bool:
+    """Whether a revert can give this disk to the volume that has its ID now."""
+    volume = state.volume(row.namespace, row.volume.id)
+    return volume is not None and row.in_bin and state.has(levels.REVERTS_FROM_THE_BIN) and suits(state, row, volume)
+
+
+def _date(seconds: int) -> str:
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M} UTC"
+
+
+def _is_scratch(state: State, class_name: str) -> bool:
+    """Whether the class's volumes are meant to begin empty again and again."""
+    its_class = state.classes.get(class_name)
+    return isinstance(its_class, GuardedClass) and its_class.delete_on_remove
+
+
+def _is_replicated(state: State, class_name: str) -> bool:
+    its_class = state.classes.get(class_name)
+    return its_class is not None and any(pool.plugin_id == its_class.plugin_id for pool in state.replicas.pools)
+
+
+def _from_the_bin(state: State, named: Volume, volume: Volume | None, *, sees_all: bool) -> Iterator[Way]:
+    rows = [
+        row for row in state.kept.named(named.namespace, named.id) if sees_all or not in_remade_namespace(state, row)
+    ]
+    for row in reversed(rows[-_NAMED:]):
+        disk = row.volume.external_id
+        if volume is None:
+            command = advice("volume restore", named, **({"disk": disk} if len(rows) > 1 else {}))
+        elif can_swap(state, row):
+            command = advice("volume revert", named, **{"from-bin": disk})
+        else:
+            command = advice("volume restore --as NEW-ID", named, disk=disk)
+        known = state.lifecycle.disks.get(row.disk)
+        is_older = (volume is None or row.create_index < volume.create_index) and row.in_bin
+        place = f"in the bin, {row.why}" + (f" {_date(row.date // SECOND)}" if row.date else "")
+        yield Way(place, command, is_older and not _is_scratch(state, known.class_name if known else ""))
+    if len(rows) > _NAMED:
+        yield Way("earlier disks in the bin", advice("volume bin list", named))
+
+
+def _from_snapshots(state: State, named: Volume, volume: Volume | None) -> Iterator[Way]:
+    rows = [row for row in snapshot_sources.listed_under(state, named.namespace, named.id) if row.ready]
+    if rows:
+        if volume is None:
+            command = advice("volume create", named, **{"from-snapshot": rows[-1].id})
+        else:
+            elsewhere = {} if named.namespace == DEFAULT_NAMESPACE else {"namespace": named.namespace}
+            command = command_line("volume revert", named.id, rows[-1].id, **elsewhere)
+        yield Way(f"in {len(rows)} snapshot(s), of which {rows[-1].name} is the newest", command)
+
+
+def _from_backups(state: State, named: Volume, volume: Volume | None, *, sees_all: bool) -> Iterator[Way]:
+    life = catalogue.life_of(state, volume) if volume is not None else ()
+    sources: dict[object, list[Listed]] = {}
+    for row in sorted(catalogue.shown_in(state, named.namespace), key=lambda row: row.create_index):
+        is_named = row.volume_id == named.id or row.disk == life
+        if is_named and row.staying and (sees_all or not ownership.is_former_tenants(state, row)):
+            sources.setdefault(ownership.source_of(row), []).extend(Listed(row, saved) for saved in row.staying)
+    names = [saved.name for backups in sources.values() for _, saved in backups]
+    for backups in sorted(sources.values(), key=lambda backups: -backups[-1].saved.time)[:_NAMED]:
+        row, saved = backups[-1]
+        name = saved.name if names.count(saved.name) == 1 else f"{saved.volume}/{saved.id[:12]}"
+        whose = f" of the other cluster {cluster}" if (cluster := ownership.other_cluster(row)) else ""
+        whose = whose or " of an earlier volume" * (volume is not None and row.disk != life)
+        needs_hosts = volume is None and _is_replicated(state, saved.volume_class)
+        hosts = " (add --hosts with the two hosts of its service)" * needs_hosts
+        yield Way(
+            f"in {len(backups)} backup(s){whose}, of which the newest is from {_date(saved.time)}{hosts}",
+            advice("volume create" if volume is None else "volume revert", named, **{"from-backup": name}),
+            row.disk != life and not _is_scratch(state, saved.volume_class),
+        )
+
+
+# A service that starts on an empty volume looks healthy, so only a notice can tell its owner of the older data.
+
+
+def of_empty_volumes(state: State, now: int) -> Iterator[Problem]:
+    keys = {(row.namespace, row.volume.id) for row in state.kept}
+    for row in state.volume_backups.repositories:
+        if row.backups and catalogue.volume_of(state, row) is None:
+            keys.add((row.namespace, row.volume_id))
+    volumes = filter(None, (state.volume(*key) for key in sorted(keys)))
+    return islice((found for volume in volumes for found in of_empty_volume(state, volume, now)), _MOST_NOTICES)
+
+
+def of_empty_volume(state: State, volume: Volume, now: int) -> Iterator[Problem]:
+    disk = state.lifecycle.disk_of(volume)
+    if disk is None or not disk.class_name or not disk.csi_name or volume.snapshot_id or volume.clone_id:
+        return
+    if lives.has_first_disk(state, volume) and now - dates(volume)[0] < _NOTICED_FOR:
+        key = volume.namespace, volume.id
+        if ways := "; ".join(str(way) for way in ways_back(state, *key) if way.is_older):
+            text = f"volume {label(key)} was created empty, although older data of that name is {ways}"
+            yield Problem(BEGAN_EMPTY, text, namespace=volume.namespace, volume_id=volume.id)
