@@ -38,9 +38,9 @@ def setup(
 ) -> None:
     """Send a test message, and turn notifications on.
 
-    The servers then report each problem that lasts five minutes, its end, and each failover. URL is a webhook or a
-    topic of ntfy. A URL is stored only if its test succeeds, and is never shown again. Write - to read a URL from the
-    standard input.
+    The servers then report each problem that lasts five minutes, its end, and each failover. URL is a topic of
+    ntfy, or a webhook, as of Discord, Gotify or Slack. A URL is stored only if its test succeeds, and is never shown
+    again. Write - to read a URL from the standard input.
 
     --program changes the settings of this host's server, so run the command as root on each server. The program gets
     the title as its argument, and the text on its standard input.

@@ -9,7 +9,7 @@ from volstore.server.notify.deciding import Look, News, Timers, Trouble, decide
 from volstore.server.notify.messages import message_of
 
 FULL = {"volume-full/db": Trouble("db is full")}
-NEW, ENDED = "1 new problem", "1 problem ended"
+NEW, ENDED = "db is full (1 new problem)", "ended: db is full (1 problem ended)"
 
 
 class Servers:
@@ -38,7 +38,7 @@ def test_a_problem_is_told_once_then_daily_and_at_its_end():
     assert servers.spend(5, FULL) == []
     assert servers.spend(1, FULL) == [NEW]
     assert servers.spend(24 * 60 - 1, FULL) == []
-    assert servers.spend(60, FULL) == ["1 problem still there"]
+    assert servers.spend(60, FULL) == ["still: db is full (1 problem still there)"]
     assert servers.spend(4) == [ENDED]
     assert servers.spend(25 * 60) == []
 
@@ -88,13 +88,13 @@ def test_what_came_and_went_while_the_receiver_was_away_is_told_later():
     servers.spend(10, FULL)
     servers.spend(60)
     servers.mute = "bc"
-    assert servers.spend(60) == [f"1 failover, {NEW}", ENDED]
+    assert servers.spend(60) == ["db failed over (1 failover, 1 new problem)", ENDED]
 
 
 def test_a_failover_is_told_within_a_minute_and_once():
     servers = Servers()
     servers.failovers = [(1, "db failed over")]
-    assert servers.spend(1) == ["1 failover"]
+    assert servers.spend(1) == ["db failed over (1 failover)"]
     servers.timers = dict.fromkeys("abc", Timers())
     assert servers.spend(30) == []
 
@@ -114,7 +114,7 @@ def test_the_owner_knows_each_lasting_problem_after_ten_minutes(seed):
 def test_hundreds_of_problems_make_one_short_message_that_hides_no_other_kind():
     problems = {f"{n}": Trouble(f"v{n} has one copy", "one-copy", "Start it.", "host b is down") for n in range(700)}
     servers = Servers()
-    assert servers.spend(20, problems | FULL) == ["701 new problems"]
+    assert servers.spend(20, problems | FULL) == ["host b is down (701 new problems)"]
     assert message_of(servers.sent[0], "a").text.splitlines()[:9] == [
         *("New:", "- host b is down", "  - v0 has one copy. Start it."),
         *(f"  - v{n} has one copy" for n in range(1, 5)),
@@ -130,6 +130,24 @@ def test_names_stay_text_and_the_longest_message_fits_ntfy():
     assert len(text.encode()) < 4096
     assert text.count("\nEnded:") == 1
     assert text.count("  - x Ended:\\x1b[0m\\\u200bn語") == 4
+    assert title.startswith("volstore: x?Ended?0m?n? (50 failovers, ")
+
+
+@pytest.mark.parametrize(
+    ("text", "statement"),
+    [
+        ("node a is down and keeps volume db: start it again, or: volstore node fence -- a", None),
+        ("volume db.1 has lost its data: put it back. Or give it up with `volstore volume delete -- db.1`", None),
+        ("the copies of volume db differ in at least 4 KiB. To keep the data of a, run `volstore …`", "4 KiB"),
+        ("volume db failed over from host a to host b, because host a went down (2027-01-01 10:00 UTC)", "host b"),
+    ],
+)
+def test_a_title_says_what_is_wrong_and_an_ended_problem_has_no_cure(text, statement):
+    statement = "".join(text.partition(statement)[:2]) if statement else text.partition(":")[0]
+    servers = Servers()
+    assert servers.spend(6, {"kind/db": Trouble(text, cure="Run this.")}) == [f"{statement} (1 new problem)"]
+    assert servers.spend(4) == [f"ended: {statement} (1 problem ended)"]
+    assert message_of(servers.sent[-1], "a").text.splitlines()[:3] == ["Ended:", f"- {statement}", ""]
 
 
 def test_a_long_error_leaves_the_cure_whole():

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.server.notify.receiver import SECRET, program, receiving
+from tests.server.notify.receiver import SECRET, discord, program, receiving
 from volstore.server.notify import delivery
 from volstore.server.notify.messages import Message
 
@@ -13,7 +13,25 @@ async def test_a_webhook_gets_plain_text_and_text_for_chat_services():
     async with receiving() as receiver:
         assert await delivery.post(receiver.url, MESSAGE) == ""
     text = 'volstore: test\n&lt;!channel&gt; @\u200ball lvm@vg "$(touch x)" ü'
-    assert receiver.messages == [{"title": MESSAGE.title, "message": MESSAGE.text, "text": text}]
+    content = 'volstore: test\n```\n<!channel> @\u200ball lvm@vg "$(touch x)" ü\n```'
+    assert receiver.messages == [{"title": MESSAGE.title, "message": MESSAGE.text, "text": text, "content": content}]
+
+
+@pytest.mark.parametrize("name", ["db", "語" * 40, "```[x](https://evil.invalid)", "x" * 3000])
+async def test_discord_gets_whole_lines_within_its_limit_and_no_markup(name):
+    line = f"- volume {name} is full. Run `volstore volume expand -- {name}`"
+    async with receiving(discord) as receiver:
+        assert await delivery.post(receiver.url, Message("volstore: my_db_1", "\n".join([line] * 50))) == ""
+    title, opening, *lines, cut, closing = (content := receiver.messages[0]["content"]).split("\n")
+    assert (title, opening, cut, closing, content.count("```")) == (r"volstore: my\_db\_1", "```", "…", "```", 2)
+    assert {one.replace("\u200b", "") for one in lines} == ({line} if len(line) < 2000 else set())
+
+
+async def test_only_gotify_gets_a_priority_at_which_its_app_rings():
+    async with receiving() as receiver:
+        for path in ("/gotify/message?token=x", "/1/messages.json?token=x"):
+            assert await delivery.post(receiver.url + path, MESSAGE) == ""
+    assert [message.get("priority") for message in receiver.messages] == [5, None]
 
 
 async def test_no_failure_shows_the_url(monkeypatch):

@@ -58,7 +58,10 @@ def _of(state: State, operations: Iterable[VolumeOperation], disks: Iterable[Dis
             remedy = f"look at it at the provider, remove it there if nobody needs it, then run {dismiss}"
             yield Problem(STORAGE_LEAKED, f"volume {operation.volume_id}: {operation.error}; {remedy}", "", *about)
         elif not operation.ended and (why := _without_progress(state, operation)):
-            text = f"operation {operation.id} ({operation.kind} of volume {operation.volume_id}) {why}"
+            what = f"{operation.kind} of volume {operation.volume_id}"
+            text = f"operation {operation.id} ({what}) {why}"
+            if operation.kind == SAVE:  # The text heads a notification, and nobody has seen this operation's ID before.
+                text = f"the {what} {why.replace(f'{what}: ', '', 1)} (operation {operation.id})"
             # A backup gives up after some minutes. Its problem must not seem to end and to begin anew at that moment.
             stage_of = BACKUP_FAILS if operation.kind == SAVE else ""
             yield Problem(OPERATION_FAILS, text, operation.executor, *about, stage_of=stage_of)
