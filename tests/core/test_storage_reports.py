@@ -8,6 +8,7 @@ import pytest
 from tests.core.kept.conftest import Site
 from tests.core.lifecycle.fleet import NODES
 from tests.core.machine import volume
+from tests.core.replicas.cluster import replicated
 from volstore.api.attachments.storage import families
 from volstore.core.classes.rows import Schedule
 from volstore.core.kept.commands import RevertVolume
@@ -93,6 +94,14 @@ def test_nobody_is_advised_to_destroy_disks_that_take_no_room(site):
     site.report(percent=97, disk_bytes=0)
     (problem,) = site.problems()
     assert problem.text.split(". ")[1] == "The bin holds nothing there"
+
+
+def test_the_mildest_cure_for_a_full_pool_of_copies_comes_first():
+    state, board = replicated().state, StorageBoard(b"1")
+    contents = Contents({"ext-v": (97 * MIB, 0)}, {}, state.index)
+    board.tell(("p", "a"), Report("vg0", "", (Limit(SPACE, 97 * MIB, 3 * MIB, ""),), contents=contents), 0)
+    (problem,) = of_storages(state, storages(board, state, 0), lambda namespace: True)
+    assert "97 MiB: delete files in a volume that is mounted, or give a volume up" in problem.text
 
 
 def test_the_advice_goes_by_what_takes_the_room(site):

@@ -110,7 +110,7 @@ class Cluster:
 
     def kill_server(self):
         self.sh(f"pid=$(cat {self.folder}/volstore.pid); kill -9 $pid")
-        until(lambda: self.run(f"ss -Hltn src {HUB}:4646").stdout == "", "the server has ended")
+        until(lambda: self.run("ss -Hltn sport = :4646").stdout == "", "the server has ended")
 
     # Guests
 

@@ -6,6 +6,8 @@ servers and by the hosts, so the order of the fields must not change.
 
 from __future__ import annotations
 
+from hashlib import sha256
+
 from msgspec import Struct
 
 from volstore.protocol.copy_checks import CheckOrders
@@ -207,3 +209,8 @@ class CopiesReport(StrictBody, frozen=True, kw_only=True):
 
     copies: list[CopyReport] = []
     erased: list[str] = []
+
+
+def name_ending(copy_id: str) -> str:
+    """The end of the names of a copy's logical volumes, by which a person can find them on the host."""
+    return sha256(copy_id.encode()).hexdigest()[:12]

@@ -87,8 +87,10 @@ class NodeSetup:
             storage.check()
         with self._machine.changing():
             present = self._check()
+            has_joined = False
             if self._token is not None and (present is None or not self._is_known(present)):
                 self._join(self._token, present)
+                has_joined = True
             present = self._load()
             changed = self._with_plugins(present)
             restarts = [storage.prepare(topologies_of(self._client(present), storage)) for storage in self._storages]
@@ -99,7 +101,8 @@ class NodeSetup:
             for storage, again in zip(self._storages, restarts, strict=True):
                 self._services.start(storage.service, again=again)
             # A running agent has read older settings, so it is restarted. Its volumes stay mounted meanwhile.
-            self._services.start(self._agent, again=True)
+            has_only_grown = bool(self._storages) and all(storage.has_only_grown for storage in self._storages)
+            self._services.start(self._agent, again=has_joined or changed is not None or not has_only_grown)
             wait_for(self._services, self._agent, lambda: _why_unregistered(settings))
             keep_context(self._machine, "node", self._servers(), secret_in(self._secret))
             for storage in self._storages:

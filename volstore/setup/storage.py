@@ -29,13 +29,15 @@ _REPORT_SECONDS = 60.0
 
 class Storage(Protocol):
     """`provider` is the name that the plugin gives itself. With `gets_class`, setup gives the cluster a class for the
-    plugin. The methods raise Failed and OSError."""
+    plugin. `prepare` sets `has_only_grown` if it has enlarged the storage and changed no setting, so that nothing needs
+    a restart. The methods raise Failed and OSError."""
 
     plugin_id: str
     provider: str
     socket: str
     service: Service
     gets_class: bool
+    has_only_grown: bool
 
     def check(self) -> None:
         """Refuse storage that can't work, before anything is written."""

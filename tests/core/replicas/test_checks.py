@@ -1,5 +1,9 @@
 """The servers keep the copies' marks, have one disk compared at a time, and name the cure for what the hosts find."""
 
+import random
+import re
+import subprocess
+
 import pytest
 
 from tests.core.replicas.cluster import DISK, KEY, ask, create, held, pair, refusal, request, sees, shown
@@ -12,6 +16,8 @@ from volstore.core.replicas.check_rows import Check
 from volstore.core.replicas.checks import DAY, CompareCopies, ReportChecks
 from volstore.core.replicas.commands import AskAboutCopy, ReplaceCopy, UseCopy
 from volstore.core.standbys.commands import JoinQueue
+from volstore.plugins.lvm.devices import device_of
+from volstore.plugins.replicated.names import names_of
 from volstore.protocol.copy_checks import BadArea
 from volstore.protocol.replicas import ALONE, DETACHED, IN_STEP, LET_GO, PARTED, RESYNC, TAKE_OVER, WENT_BACK
 
@@ -153,6 +159,23 @@ def test_data_is_given_up_only_if_no_other_copy_has_it(machine):
     assert "blkdiscard" not in health(machine)
     found(machine, "a", bad_area=BAD, disk_failed=True)
     assert "`blkdiscard --force --offset=131072 --length=65536 -- '/dev/mapper/a b'` on a" in health(machine)
+
+
+def test_the_cure_for_a_bad_sector_first_saves_that_part_from_the_other_copy(machine, tmp_path):
+    part(machine)
+    found(machine, "a", bad_area=BAD, disk_failed=True)
+    saving, zeroing = re.findall(r"`((?:dd|blkdiscard) [^`]+)` on (\w)", health(machine))
+    assert (saving[1], zeroing[1], "perhaps in an older state" in health(machine)) == ("b", "a", True)
+    data = random.Random(0).randbytes(2**18)
+    for copy_id, content in ((pair(machine).sides("b")[0].id, data), ("a replaced copy", bytes(2**18))):
+        for name in names_of("v_0123456789abcdef", copy_id):
+            (tmp_path / device_of("vg-0", name).name).write_bytes(content)
+    # A temporary folder may not allow direct reads.
+    typed = saving[0].replace("/dev/mapper/", "").replace("/root/", "").replace("direct,", "")
+    subprocess.run(["sh", "-c", typed], cwd=tmp_path, check=True, capture_output=True)
+    assert [file.read_bytes() for file in tmp_path.glob("volstore-*")] == [data[BAD.offset :][: BAD.length]]
+    machine.done(SetNodeStatus("b", "down"))
+    assert "`dd " not in health(machine)
 
 
 @pytest.mark.parametrize(

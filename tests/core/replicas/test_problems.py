@@ -22,6 +22,7 @@ from volstore.core.replicas.condition import conditions
 from volstore.core.replicas.reports import ReportCopies
 from volstore.core.replicas.rows import SeenCopy
 from volstore.core.standbys.commands import JoinQueue
+from volstore.plugins.replicated.names import names_of
 
 ONE, NONE = [problems.ONE_COPY], [problems.NO_COPY]
 CASES = {
@@ -103,6 +104,18 @@ def test_each_trouble_is_shown_with_a_cure_that_the_servers_accept(make, states,
 )
 def test_nothing_speaks_of_a_fence_where_none_would_help(make):
     assert "fence" not in all_texts(make())
+
+
+def test_a_replaced_copy_is_named_when_the_holder_dies_during_the_move():
+    machine = troubles.dead_peer()
+    machine.done(SetNodeStatus("b", "ready"))
+    ending = names_of("v", pair(machine).sides("b")[0].id).data.rpartition("_")[2]
+    machine.done(ReplaceCopy(*DISK, "b", "c"))
+    machine.done(SetNodeStatus("a", "down"))
+    sees(machine, "c", disk="Inconsistent")
+    (problem,) = found(machine)
+    assert f"the replaced copy on b (volstore_copy_…_{ending}) may have newer files" in problem.text
+    assert "only a backup" not in problem.text
 
 
 def test_manual_failover_waits_for_a_fence():

@@ -118,6 +118,24 @@ def test_the_file_is_allocated_and_grows_with_its_data_and_never_shrinks(tmp_pat
         pool_file.check_size(file, MIB)
 
 
+def test_a_larger_file_alone_restarts_nothing(fresh, monkeypatch):
+    async def make_pool(storage):
+        file.parent.mkdir(parents=True, exist_ok=True)
+        with file.open("ab") as sparse:
+            sparse.truncate(storage._size)
+        return "pool"
+
+    def restarts(size, address):
+        storage = fresh.storage(size, address)
+        return storage.prepare({}), storage.has_only_grown
+
+    file = fresh.machine.lib / "replicated.img"
+    monkeypatch.setattr(setup.ReplicatedStorage, "_make_pool", make_pool)
+    assert restarts("256MiB", ADDRESS) == (False, False)
+    assert restarts("300MiB", ADDRESS) == (False, True)
+    assert restarts("300MiB", ADDRESS) == restarts("400MiB", "10.9.9.9") == (True, False)
+
+
 def test_a_removal_stops_the_devices_and_keeps_the_data(fresh, tmp_path, monkeypatch):
     assert setup.stopping_steps(fresh.machine) == []
     asyncio.run(fresh.set_up().provide(may_create=True))

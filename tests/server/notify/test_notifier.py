@@ -59,7 +59,8 @@ async def test_a_service_that_keeps_failing_sends_no_message_for_each_failover(r
 async def test_a_failover_is_told_once_although_the_server_restarts_before_and_after(registry):
     fail_over(registry)
     (text,) = await sent(registry)
-    assert "- volume v failed over from host a to host b" in text and " UTC)" in text
+    assert "- volume v failed over from host a to host b" in text
+    assert " UTC)" in text
     assert await sent(registry) == []
 
 

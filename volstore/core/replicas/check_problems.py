@@ -14,7 +14,7 @@ from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
 from volstore.core.wording import host_name, node_argument
 from volstore.protocol.copy_checks import BadArea
-from volstore.protocol.replicas import Copy
+from volstore.protocol.replicas import Copy, name_ending
 
 UNREADABLE = declare("copy-unreadable", PROBLEM, "A part of a copy can't be read.", IN_TEXT)
 DIFFERENT = declare("copies-differ", PROBLEM, "Two current copies have different data.", IN_TEXT)
@@ -73,12 +73,26 @@ def _cure_of_bad_area(state: State, row: ReplicatedDisk, volume: Volume, own: Co
     elif not (is_alone and (state.replicas.check(row, own).disk_failed or access.absence(state, other))):
         when = "Once the other copy is current" if is_alone else "To write this copy anew"
         return f"{when}, {_renewing(state, row, volume, own)}. If that disk has further errors, replace it"
-    lead = "If the other copy is lost for good," if access.absence(state, other) else "No other copy is whole, so"
+    lead = "If the other copy is lost for good," if access.absence(state, other) else _saving(state, other, area)
     words = "blkdiscard", "--force", f"--offset={area.offset}", f"--length={area.length}", "--", area.device
     return (
         f"{lead} restore a backup, or replace {bytes_text(area.length)} of the volume's data by "
         f"zeros, which damages the files there: run `{shlex.join(words)}` on {host_name(state, own.node_id)}. That "
         "host notices the change within two minutes"
+    )
+
+
+def _saving(state: State, other: Copy, area: BadArea) -> str:
+    """The other copy usually has the part intact, and the resync would carry the zeros there."""
+    ending = name_ending(other.id)
+    words = (
+        f"dd if=$(echo /dev/mapper/*-volstore_copy_*_{ending}) of=/root/volstore-{ending}-{area.offset} "
+        f"bs={area.length} skip={area.offset} count=1 iflag=direct,skip_bytes"
+    )
+    return (
+        "No other copy is whole, but the other host may still have that part, perhaps in an older state: first save it "
+        f'with `{words}` on {host_name(state, other.node_id)}. To use those bytes, see "Comparisons and bad sectors" '
+        "in docs/replicated.md. Otherwise"
     )
 
 

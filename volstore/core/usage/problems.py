@@ -221,10 +221,12 @@ class _Ways:
         return f"Deregistered volumes hold {self._amount(some)}: destroy the largest for good with `{delete}`"
 
     def _volumes(self, some: list[storages.Taker]) -> str:
-        """Only a directory gives room back when its files are deleted, and only a directory has inodes of the
-        storage."""
+        """Deleted files give their room back in a directory, which alone has inodes of the storage, and in a
+        replicated volume, which its holder trims."""
         largest = some[0]
         files = "delete files in volumes, or " if largest.inodes > 1 else ""
+        if self._limit.kind == SPACE and isinstance(largest.row, Volume) and self._state.replicas.of(largest.row):
+            files = "delete files in a volume that is mounted, or "
         most = f", and {_label(largest.row)} holds most, {self._amount([largest])}"
         named = most if self._limit.kind != GROUP_METADATA and self._weight(largest) else ""
         delete = "`volstore volume delete ID` and then `volstore volume bin empty ID`"

@@ -83,6 +83,7 @@ class LocalStorage:
     plugin_id = "dir"
     provider = NAME
     gets_class = False
+    has_only_grown = False
 
     def __init__(self, machine: Machine) -> None:
         self._machine, self._directory = machine, machine.lib / "volumes"
@@ -108,6 +109,7 @@ class SharedStorage:
 
     provider = NAME
     gets_class = True
+    has_only_grown = False
 
     def __init__(self, machine: Machine, plugin_id: str, directory: Path, export: str) -> None:
         self.plugin_id, self._directory, self._export = plugin_id, directory, export

@@ -49,6 +49,7 @@ class LvmStorage:
 
     provider = NAME
     gets_class = True
+    has_only_grown = False
 
     def __init__(self, machine: Machine, group_name: str, *, shared: bool) -> None:
         self._name, self._shared = group_name, shared

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from volstore.csi.requests import required
 from volstore.csi.serving import Refusal
 from volstore.plugins.lvm.group import COPY, META, digest, name_from, stem_of
+from volstore.protocol.replicas import name_ending
 
 _ID = re.compile("[a-z0-9_]{1,24}_[0-9a-f]{16}")
 
@@ -30,4 +31,4 @@ class CopyNames(NamedTuple):
 
 def names_of(volume_id: str, copy_id: str) -> CopyNames:
     """A host may have a retired copy and a new copy of one volume, so the names depend on both IDs."""
-    return CopyNames(*(name_from(kind, volume_id, digest(copy_id)[:12]) for kind in (COPY, META)))
+    return CopyNames(*(name_from(kind, volume_id, name_ending(copy_id)) for kind in (COPY, META)))

@@ -131,6 +131,7 @@ class ReplicatedStorage:
     provider = NAME
     plugin_id = PLUGIN_ID
     gets_class = True
+    has_only_grown = False
 
     def __init__(
         self, machine: Machine, storage: str, address: str, token: JoinToken | None, *, may_be_public: bool
@@ -194,6 +195,7 @@ class ReplicatedStorage:
             )
 
     def prepare(self, topologies: Mapping[str, Mapping[str, str]]) -> bool:
+        grows = self._file.exists() and self._file.stat().st_size < self._size
         present, pool = self._present(), _run(self._make_pool())
         wanted = Settings(
             address=self._address, group=self._group, pool=pool, file=str(self._file) if self._size else ""
@@ -205,7 +207,9 @@ class ReplicatedStorage:
             complain(f"Warning: this is new storage. Replace each copy that the old storage had, with {_REPLACE}")
         elif not {segments.get(POOL_KEY) for segments in topologies.values()} - {pool, None}:
             echo("Replicated volumes can be made once a second host is set up with --replicated")
-        return present is not None  # An interrupted setup may have left a plugin that has older settings.
+        self.has_only_grown = grows and wanted == present
+        # An interrupted setup may have left a plugin that has older settings.
+        return present is not None and not self.has_only_grown
 
     async def _make_pool(self) -> str:
         """Return the pool's UUID. The lock keeps a plugin that runs already away from the group."""
