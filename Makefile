@@ -81,11 +81,12 @@ test-slow: $(READY)
 
 # Hosts with a real systemd, dockerd and podman, in namespaces; as root on Debian. The first run builds their root file
 # system (1 GB) in ~/.cache/volstore-lab, or in the folder that LAB_CACHE names. Five files run side by side: each
-# mostly waits, but more of them would starve their servers and engines on two cores.
+# mostly waits, but more of them would starve their servers and engines on two cores. ARGS='-m ""' adds the long
+# walks, which have the marker `nightly`.
 test-hosts: export PYTHONDONTWRITEBYTECODE =
 test-hosts: $(READY)
 	$(BIN)/python -m tests.hosts.root
-	$(BIN)/python -m pytest -n 5 --dist loadfile tests/hosts $(ARGS)
+	$(BIN)/python -m pytest -n 5 --dist loadfile tests/hosts -m "not nightly" $(ARGS)
 
 # Guests of qemu with Debian's own kernel, DRBD, NFS, iSCSI and IPMI; as root on Debian. ARGS="-m short_scenario" runs
 # the short scenarios of .ci/run, and ARGS=--resume continues an interrupted run. See tests/machines/README.md.
@@ -144,7 +145,7 @@ nightly: $(READY)
 	$(BIN)/python -m tests.bench.large_state
 	FUZZ=100 $(BIN)/python -m pytest tests/http/server/test_fuzz.py -k refused_body
 	$(MAKE) test-machines LAB_DEBIAN=12 ARGS=--resume
-	LAB_SEEDS=1-30 $(MAKE) test-hosts LAB_DEBIAN=13
+	LAB_SEEDS=1-30 $(MAKE) test-hosts LAB_DEBIAN=13 ARGS='-m ""'
 	$(MAKE) test-machines LAB_DEBIAN=13 ARGS=--resume
 	$(MAKE) year LAB_DEBIAN=12
 	$(MAKE) year LAB_DEBIAN=13

@@ -30,6 +30,7 @@ _COMPLETIONS = {
 _DOCUMENTS = (
     "CHANGELOG.md",
     "LICENSE",
+    "README.md",
     "docs",
     "deploy/drivers.md",
     "deploy/init.md",

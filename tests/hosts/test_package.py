@@ -1,6 +1,9 @@
 """The scripts of the Debian package under real dpkg and systemd. The package here has only those and the units."""
 
 import re
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
 
 from tests.hosts.helpers import typed
 from tests.hosts.host import CHECKOUT
@@ -8,6 +11,7 @@ from tests.hosts.lab import until
 from volstore import shipped
 
 CONTROL = "Package: volstore\nVersion: 1\nArchitecture: all\nMaintainer: volstore\nDescription: units and scripts\n"
+UNITS = ("volstore", "volstore-node", "volstore-dir")
 ENABLED = "find /etc/systemd/system -path '*.wants/volstore*'"
 
 
@@ -15,12 +19,58 @@ def states(host):
     return set(host.run("systemctl is-active volstore volstore-node volstore-dir").stdout.split())
 
 
-def test_the_units_start_again_after_a_removal_as_by_an_upgrade_of_debian_and_only_a_purge_disables_them(lab):
-    host = lab.host("a")
+def install(host):
     host.write("/root/package/DEBIAN/control", CONTROL)
     for script in (CHECKOUT / "deploy/packages/debian").glob("p*"):
         host.write(f"/root/package/DEBIAN/{script.name}", shipped.with_plugin_units(script.read_text()), "755")
     host.sh("cd /root; cp --parents /lib/systemd/system/volstore* package; dpkg-deb -b package; dpkg -i package.deb")
+
+
+def restarted_by_upgrade(host):
+    """Return the units whose processes an installation of the package has replaced, and what it printed."""
+
+    def processes():
+        return {unit: host.sh(f"systemctl show --value -p MainPID {unit}") for unit in (*UNITS, "volstore-run-db")}
+
+    before, said = processes(), host.sh("dpkg -i /root/package.deb")
+    return {unit for unit, pid in processes().items() if pid != before[unit]}, said
+
+
+@pytest.mark.nightly
+def test_an_upgrade_restarts_all_but_the_service_and_no_server_that_the_majority_needs(lab):
+    a, b, c = hosts = [lab.host(name) for name in "abc"]
+    for host in hosts:
+        host.sh("rm -f /usr/sbin/policy-rc.d")
+        install(host)
+    joining = re.search(r"volstore setup server --join .*", typed(a, "volstore setup server --plugin dir"))[0]
+    for host in (b, c):
+        typed(host, joining)
+    typed(a, "volstore class init - | volstore class apply -; volstore volume create db --class fast --node a")
+    typed(a, "cd /; volstore service install db /srv/db -- sleep 9999")
+    service = until(lambda: a.run("pgrep -x sleep").stdout, "the service runs")
+
+    with ThreadPoolExecutor() as pool:
+        assert [units for units, _ in pool.map(restarted_by_upgrade, hosts)] == [set(UNITS)] * 3
+    until(lambda: a.run("unset VOLSTORE_ADDR; volstore operator health").returncode == 0, "the cluster is healthy")
+
+    a.sh("echo 'colour = 1' >> /etc/volstore/volstore.toml; systemctl reload volstore")
+    until(lambda: "a has refused new settings" in typed(b, "volstore status"), "health names the refused reload")
+    units, said = restarted_by_upgrade(a)
+    assert ("volstore" in units, "unknown key 'colour'" in said) == (False, True)
+    a.sh("sed -i /colour/d /etc/volstore/volstore.toml; systemctl reload volstore")
+    until(lambda: "refused new settings" not in typed(b, "volstore status"), "the reload has worked")
+
+    c.sh("systemctl stop volstore")
+    units, said = restarted_by_upgrade(a)
+    assert (units, "without a there would be 1 of 3 voters" in said) == (set(UNITS) - {"volstore"}, True)
+    assert a.sh("pgrep -x sleep") == service
+
+    a.write("/usr/sbin/policy-rc.d", "#!/bin/sh\nexit 101\n", "755")
+    assert restarted_by_upgrade(a)[0] == set()
+
+
+def test_the_units_start_again_after_a_removal_as_by_an_upgrade_of_debian_and_only_a_purge_disables_them(lab):
+    install(host := lab.host("a"))
     joining = re.search(r"volstore setup node --join \S+", typed(host, f"volstore setup server --host {host.address}"))
     typed(host, f"{joining[0]} --plugin dir")
 

@@ -119,12 +119,13 @@ def test_a_holder_that_reads_a_bad_sector_hands_over_and_health_has_the_cure(rep
 
 
 def test_a_bad_sector_of_the_only_whole_copy_can_be_given_up_in_a_pool_file(replicas):
-    holder, _ = with_holder(replicas, "a")
+    holder, standby = with_holder(replicas, "a")
     replicas.link_between(up=False)
     replicas.goes_on_alone(holder)
     with bad_sector_below_the_pool_file(replicas, holder):
         replicas.link_between(up=True)
-        (discard,) = cures(replicas, "No other copy is whole")
+        save, discard = cures(replicas, "No other copy is whole")
+        replicas.on(standby, f"{save}; test -s /root/volstore-*-[0-9]*")
         run = replicas.writes(holder)
         replicas.on(holder, discard)
         replicas.until(lambda: "can't read its copy" not in replicas.problems(), "the holder has noticed")

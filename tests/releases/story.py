@@ -161,6 +161,10 @@ async def tell(log, machine):
         import story_of_recoveries
 
         await story_of_recoveries.tell(do)
+    if "remove-lost-node" in do.kinds:
+        import story_of_lost_hosts
+
+        await story_of_lost_hosts.tell(do)
     if "take-claim" in do.kinds:
         for chapter in (access, claims, nodes, attachments, host_volumes):
             await chapter(do)

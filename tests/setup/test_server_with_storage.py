@@ -15,6 +15,13 @@ def test_wrong_storage_is_refused_before_there_is_a_server(options):
         assert (code, options[0] in said, list(site.folder.iterdir())) == (2, True, []), said
 
 
+@needs_root
+def test_storage_that_cannot_work_is_refused_before_there_is_a_server():
+    with a_site() as site:
+        code, said = site.run(*site.server("s1", "--replicated", "50GiB"))
+        assert (code, "other hosts can't replicate" in said, list(site.folder.iterdir())) == (1, True, []), said
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @needs_root
@@ -24,7 +31,9 @@ def test_the_printed_line_adds_a_second_such_machine():
             site.node(name)  # The site then removes that node's mounts at the end.
         first = site.server("s1", "--plugin", "dir")
         assert "Would also make this machine the node s1" in site.done(*first, "--dry-run")
-        printed = re.search(r"setup server (--join .*)", site.done(*first))[1]
+        said = site.done(*first)
+        assert "volstore class init - | volstore class apply -" in said
+        printed = re.search(r"setup server (--join .*)", said)[1]
         site.done(*site.server("s2", *printed.split()), on="s2")
 
         client = site.client()

@@ -203,7 +203,7 @@ def joining_routes(
         await call.barrier()
         check_token(call)
         if any(server.name.lower() == name.lower() for server in call.service.registry.cluster().servers):
-            remove = command_line("server remove", name)
+            remove = command_line("node replace" if _is_dead_host(call, name) else "server remove", name)
             raise ApiError(
                 409, f"{name} is a member already: choose another --name, or, if its disk is lost, run `{remove}` first"
             )
@@ -227,7 +227,7 @@ def joining_routes(
         check_token(call)
         others = (node for node in call.service.registry.state.nodes() if node.id != id)
         if namesake := next((node for node in others if node.name.lower() == name.lower()), None):
-            purge = command_line("node remove", namesake.name)
+            purge = command_line("node replace" if _is_dead_host(call, name) else "node remove", namesake.name)
             raise ApiError(
                 409, f"another node is called {name}: choose another --name, or, if that machine is gone, run `{purge}`"
             )
@@ -332,6 +332,13 @@ def joining_routes(
             ),
         )
     )
+
+
+def _is_dead_host(call: http.Call, name: str) -> bool:
+    """Whether a node of this name has a node agent, and is down."""
+    state = call.service.registry.state
+    namesakes = (node for node in state.nodes() if node.name.lower() == name.lower())
+    return any(node.status == "down" and state.attachments.host(node.id) is not None for node in namesakes)
 
 
 def check_name(state: State, node: Node) -> None:

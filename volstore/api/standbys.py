@@ -282,6 +282,7 @@ _FINDINGS = http.Object(
     Findings,
     {
         "Command": ("command", IDENTIFIER),
+        "Version": ("version", IDENTIFIER),
         "Contents": ("contents", http.MapOf(IDENTIFIER)),
         "MayDiffer": ("may_differ", http.Boolean()),
         "HasServed": ("has_served", http.Boolean()),

@@ -203,6 +203,20 @@ def remove(yes: bool, force: bool, directory: Path | None, dry_run: bool) -> Non
     echo("This machine is no part of a cluster any more")
 
 
+@setup.command(examples=["volstore setup restart"])
+def restart() -> None:
+    """Restart this machine's server, plugins and node agent after an upgrade.
+
+    The Debian package does this by itself. Volumes stay mounted, and services go on. Servers take turns, also if you
+    run the command on all of them at once. If the other servers would have no majority, the server isn't restarted, and
+    the exit code is 1.
+    """
+    from volstore.cli.operator.host_restart import restart_host
+    from volstore.setup.machine import Machine
+
+    restart_host(Machine(None))
+
+
 def _for_other_machines(names: Collection[str]) -> str:
     """Repeat those of these options that were typed. Each machine has its own address, so addresses stay open."""
     ctx = click.get_current_context()

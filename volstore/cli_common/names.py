@@ -47,7 +47,7 @@ FIRST_SCREENS = {
         ("volstore node status", "volstore node drain web-1"),
         {
             "The cluster's nodes": ("status", "volumes", "drain", "remove"),
-            "After a failure": ("fence", "fence-device"),
+            "After a failure": ("fence", "replace", "fence-device"),
             "On this host": ("doctor",),
         },
     ),

@@ -14,6 +14,7 @@ from grpclib.const import Cardinality, Handler, Status
 from grpclib.exceptions import GRPCError
 from grpclib.server import Server
 
+from volstore.common.version import running_version
 from volstore.csi import messages
 from volstore.csi.calls import CODEC
 from volstore.csi.sockets import make_room
@@ -33,9 +34,7 @@ class Refusal(Exception):
 
 def plugin_info(name: str, properties: Properties) -> dict[str, Any]:
     """The answer to GetPluginInfo."""
-    from importlib.metadata import version  # imported here, as it takes half as long as all other imports
-
-    return {"name": name, "vendor_version": version("volstore"), "manifest": properties.texts(MANIFEST)}
+    return {"name": name, "vendor_version": running_version(), "manifest": properties.texts(MANIFEST)}
 
 
 class Served:

@@ -20,6 +20,10 @@ def is_held_by_run(error: str) -> bool:
     return RUN_HOLD in error.partition(IN_USE_BY)[2]
 
 
+# The error that a node agent reports for a mount that works, while the registry attaches its disk again.
+
+STILL_ATTACHING = "the volume is attaching"
+
 # What a node agent tells a `volstore run` that the servers may yet refuse.
 
 NOT_ANSWERED = "no server has answered yet"

@@ -177,6 +177,7 @@ OTHER_COMMAND = (
 class Findings(Message, frozen=True, kw_only=True):
     """The part of an inventory that needs feature level 13.
 
+    - `version` is the version of volstore that the run's process has.
     - `is_checked` says that the run has looked at the mounts of this turn's containers.
     - `misplaced` says which data of those containers isn't on the volumes and how to save it, or is empty.
       `would_delete` says that the engine deletes that data when the container stops.
@@ -191,6 +192,7 @@ class Findings(Message, frozen=True, kw_only=True):
     is_checked: bool = False
     may_differ: bool = False
     misplaced: str = ""
+    version: str = ""
     would_delete: bool = False
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import functools
 
+from volstore.common.version import running_version
 from volstore.protocol.control_socket import Line
 from volstore.run.agent import Agent
 from volstore.run.checks import NOT_PASSED
@@ -39,6 +40,7 @@ class Standing:
         return {
             "Findings": {
                 "Command": self._digest(news.key) if news.is_service and news.key else "",
+                "Version": running_version(),
                 "Contents": {news.digests[id]: id for id in news.used.values() if id in news.digests},
                 "MayDiffer": self._service.may_differ,
                 "HasServed": not news.unready,

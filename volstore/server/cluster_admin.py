@@ -255,6 +255,7 @@ class LogAdmin:
         self._retention = retention
         self.tls = tls
         self._renews, self._renewal_fault = False, ""
+        self.reload_fault = ""
         self._keys = keys
         self._started = clock.time()
         self._slow_syncs = 0
@@ -321,6 +322,7 @@ class LogAdmin:
             schedule=None if self.scheduled is None else self.scheduled.view(),
             notify_program="" if self.notifier is None else str(self.notifier.program() or ""),
             notify_faults={} if self.notifier is None else dict(self.notifier.faults),
+            reload_fault=self.reload_fault,
         )
 
     def note_sync(self, seconds: float) -> None:

@@ -180,7 +180,9 @@ def recover(directory: Path, key_file: Path | None = None, address: str = "") ->
         "data directories and --join.\n"
         "With node agents: mounted volumes stay, but nodes get no others until you run `volstore node hosts-checked`. "
         "All fences have ended: fence again each host that is still off. Automatic failover is paused until you run "
-        "`volstore operator failover resume`."
+        "`volstore operator failover resume`.\n"
+        "In a cluster from `volstore setup`, run `systemctl start volstore`. `volstore status` then names each further "
+        "step."
     )
 
 

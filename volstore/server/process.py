@@ -21,6 +21,7 @@ import uvloop
 from cluster.api import LogError, Removed
 from volstore.common.descriptors import raise_descriptor_limit
 from volstore.common.libraries import UnfitLibrary, check_server
+from volstore.common.text import shortened
 from volstore.core.store.errors import NoLeader
 from volstore.linux import systemd
 from volstore.server import gc_policy, logs
@@ -193,11 +194,14 @@ def _reload(server: RunningServer, reload: Reload) -> None:
         server.reload(config)
     except (ConfigError, TlsError, KeysError) as error:
         _log.error("reload_refused", reason=str(error))
+        server.admin.reload_fault = shortened(str(error), 300)
         return
     except Exception as error:
         # An unexpected error must not end a working server.
         _log.error("reload_failed", reason=str(error), exc_info=error)
+        server.admin.reload_fault = "the reload has failed"
         return
+    server.admin.reload_fault = ""
     logs.set_level(config.log_level)
     status = server.admin.status()
     _log.info(

@@ -29,7 +29,7 @@ from volstore.protocol.join_token import JoinToken
 from volstore.setup.joining import check_cluster, context_file, join, keep_context, urls
 from volstore.setup.machine import Machine, secret_in, show_plan, write, write_key, write_once
 from volstore.setup.services import Service, services_of, wait_for
-from volstore.setup.storage import Storage, give_class, topologies_of
+from volstore.setup.storage import Storage, advise_class, give_class, topologies_of
 from volstore.tls.certificates import CertificateError, public_pem, read_key
 
 _HEADING = "A node agent of volstore; `volstore node run --help` lists all settings."
@@ -78,8 +78,7 @@ class NodeSetup:
                 echo(f"Would check the storage of plugin {storage.plugin_id}, and give it a class unless it has one")
 
     def run(self) -> None:
-        if os.geteuid() != 0:
-            raise Failed("Error: a node mounts file systems: run this as root")
+        check_root()
         self._services.check(self._agent)
         if self._storages:
             self._check()  # Refuse wrong options first, because checking the storage may take long.
@@ -112,6 +111,8 @@ class NodeSetup:
         for storage in self._storages:
             if storage.gets_class:
                 give_class(self._client(settings), self._class_maker(settings), storage.plugin_id)
+            else:
+                advise_class(self._client(settings), storage.plugin_id)
 
     def _servers(self) -> list[str]:
         return read_text(self._state / "servers").strip().split(",")
@@ -221,6 +222,11 @@ class NodeSetup:
         if not plain or toml(_HEADING, settings).decode() != text:  # Rewriting the file would lose the user's comments.
             raise Failed(f"Error: {self._settings} was edited: add the plugin there, and restart volstore-node")
         return toml(_HEADING, settings | {"plugins": _listed(sockets | wanted)})
+
+
+def check_root() -> None:
+    if os.geteuid() != 0:
+        raise Failed("Error: a node mounts file systems: run this as root")
 
 
 def _sockets(plugins: Sequence[str]) -> dict[str, str]:

@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from volstore.cli_common.output import echo, failing
+from volstore.cli_common.output import Failed, echo, failing
 from volstore.client import SyncClient, segment
+from volstore.common import paths
+from volstore.common.text import command_line
+from volstore.node.host import state_dir
 from volstore.protocol.join_token import JoinToken, parse_join_token
 from volstore.setup.machine import Machine
-from volstore.setup.node import NodeSetup
+from volstore.setup.node import NodeSetup, check_root
 from volstore.setup.storage import storages_of
 
 
@@ -24,6 +27,30 @@ class OwnNode:
     def _steps(self, token: JoinToken | None, name: str) -> NodeSetup:
         storages, others = storages_of(self._machine, self._plugins, {**self._storage, "token": token})
         return NodeSetup(self._machine, token, None, name, others, storages)
+
+    def check(self, servers: tuple[str, ...]) -> None:
+        """Refuse a machine that lacks a program or its storage, before it becomes a server. Of a join token, the checks
+        need only the servers' addresses."""
+        check_root()
+        given = {**self._storage, "token": JoinToken("node", "", b"", servers)}
+        for storage in storages_of(self._machine, self._plugins, given)[0]:
+            storage.check()
+
+    def check_name(self, server: SyncClient, name: str) -> None:
+        """Refuse the name of another node, while this machine is no server yet and can still choose another name."""
+        if paths.exists(self._machine.lib / "node" / state_dir.NODE_ID):
+            return  # The node of that name may be this machine.
+        with failing("listing the nodes"):
+            nodes = server.get("/v1/nodes")
+            # A node that was down for long isn't listed any more, but its token keeps the name taken.
+            tokens = server.get("/v1/acl/tokens", filter='Name matches "^node " and Type == "client"')
+        joined = [token["Name"].removeprefix("node ") for token in tokens if token.get("NodeID")]
+        for other in (*(node["Name"] for node in nodes), *joined):
+            if other.lower() == name.lower():
+                raise Failed(
+                    f"Error: another node is called {name}: choose another --name, or, if that machine is gone, run "
+                    f"`{command_line('node replace', other)}` on a server"
+                )
 
     def plan(self, name: str) -> None:
         echo(f"Would also make this machine the node {name}, as `volstore setup node {self.options}` does")

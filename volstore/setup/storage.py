@@ -118,12 +118,31 @@ def topologies_of(node: SyncClient, storage: Storage) -> dict[str, dict[str, str
     return {id: (info.get("AccessibleTopology") or {}).get("Segments") or {} for id, info in reported.items()}
 
 
-def give_class(node: SyncClient, maker: SyncClient | None, plugin_id: str) -> None:
-    """`node` has the node's own token, which may make no class. `maker` has a token that may. Raises Failed."""
+def _classes(node: SyncClient) -> dict[str, str]:
+    """Return each class's plugin. Raises Failed."""
     try:
-        classes = {row["Name"]: row["PluginID"] for row in node.get("/v1/classes")}
+        return {row["Name"]: row["PluginID"] for row in node.get("/v1/classes")}
     except ClientError as error:
         raise Failed(f"Error listing the classes: {error}") from None
+
+
+def advise_class(node: SyncClient, plugin_id: str) -> None:
+    """Say how a plugin gets the class that setup doesn't give it. The sample class is for the plugin dir."""
+    try:
+        classes = _classes(node)
+    except Failed as error:  # The node works all the same.
+        complain(f"Warning: plugin {plugin_id} may lack a class. {error.message}")
+        return
+    if plugin_id not in classes.values():
+        complain(
+            f"Plugin {plugin_id} gets no class unasked, because its volumes can't leave their host. To create such "
+            "volumes, run this on a server: volstore class init - | volstore class apply -"
+        )
+
+
+def give_class(node: SyncClient, maker: SyncClient | None, plugin_id: str) -> None:
+    """`node` has the node's own token, which may make no class. `maker` has a token that may. Raises Failed."""
+    classes = _classes(node)
     if name := next((name for name, its_plugin in classes.items() if its_plugin == plugin_id), ""):
         echo(f"Class {name} makes its volumes")
     elif why := _ask_for_class(maker, plugin_id) if maker is not None else "this command has no join token":

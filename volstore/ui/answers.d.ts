@@ -806,6 +806,7 @@ export interface ServerStatus {
   election_timeout_max: number
   notify_program: string
   notify_faults?: Record<string, string>
+  reload_fault: string
 }
 
 export interface ServerView {

@@ -35,7 +35,8 @@ def test_a_member_that_does_not_answer_leaves_no_room() -> None:
 def test_without_a_leader_the_missing_majority_is_named() -> None:
     alone = status("s2", role="candidate", leader="")
     found = judged("s1", alone, "s3", asked=1)
-    assert texts(found)[0] == "no server leads: 1 of 3 voters can be asked, 2 are needed"
+    assert texts(found)[0].startswith("no server leads: 1 of 3 voters can be asked, 2 are needed. Start the other")
+    assert texts(found)[0].endswith("volstore operator recover /var/lib/volstore/data`")
     assert (found.healthy, found.tolerance) == (False, 0)
 
 

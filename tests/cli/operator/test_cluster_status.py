@@ -95,8 +95,9 @@ async def test_a_dead_host_comes_first_with_its_effects_and_its_service(url, cli
     lines = await shown(cli)
     assert lines[:2] == ["1 problem, 5 notices:", "* host db-b is down"]
     assert any(line.startswith("* notice: no notifications are set up") for line in lines)
-    assert lines[2].endswith("volstore node fence -- db-b")
-    assert lines[3] == "- the service on volume orders was on node db-b, which is down"
+    assert lines[2] == "If db-b is gone for good, run `volstore node replace -- db-b`."
+    assert lines[3].endswith("volstore node fence -- db-b")
+    assert lines[4] == "- the service on volume orders was on node db-b, which is down"
     assert "* notice: volume logs is abnormal on node db-a (up), says its plugin: it is on fire" in lines
     assert lines[lines.index("Host Server Node Volumes") + 1] == "db-b - down 1"
     assert lines[lines.index("Service on volume State Host Standbys Fails over") + 1] == "orders down db-b db-a -"

@@ -6,16 +6,19 @@ import pytest
 
 from tests.api.lifecycle.agent import Agent
 from tests.http.cluster_admin import OneNode
-from tests.http.conftest import SETTINGS, serve
+from tests.http.conftest import SETTINGS
+from tests.http.conftest import serve as serve_api
 from tests.http.guarded import MANAGEMENT
 from volstore.api.operator.endpoints import operator_routes
+from volstore.cli.nodes import removal
+from volstore.cli.volumes import overview
 from volstore.core.cluster_commands import AdoptLevel
 
 
 @pytest.fixture
 async def cluster(monkeypatch):
     """Its class `fast` has a bin, and `plain` has none."""
-    async for api in serve(replace(SETTINGS, acl_enabled=True, deadline=30.0), more=operator_routes(OneNode())):
+    async for api in serve_api(replace(SETTINGS, acl_enabled=True, deadline=30.0), more=operator_routes(OneNode())):
         monkeypatch.setenv("VOLSTORE_ADDR", api.url)
         monkeypatch.setenv("VOLSTORE_TOKEN", MANAGEMENT)
         async with Agent(api).running() as running:
@@ -37,3 +40,19 @@ def run(cli, cluster):
         return result.stderr if code else result.stdout
 
     return run_verb
+
+
+@pytest.fixture
+async def serve(registries, monkeypatch):
+    """Gives a function after which the server and a machine share that machine's state."""
+    registry, url = await registries()
+    monkeypatch.setenv("VOLSTORE_ADDR", url)
+    monkeypatch.setattr(overview, "on_terminal", lambda: True)
+    monkeypatch.setattr(removal, "_FIRST_VERSION", [0, 1])  # This server calls itself 0.1.0.
+
+    def share(machine):
+        registry.fsm.restore(list(machine.fsm.capture().chunks()))
+        machine.fsm = registry.fsm
+        return machine
+
+    return share

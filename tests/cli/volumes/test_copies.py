@@ -9,7 +9,7 @@ import pytest
 
 from tests.core.replicas import troubles
 from tests.core.replicas.cluster import DISK, KEY, ask, create, hosts, pair, replicated, sees, shown, work
-from volstore.cli.nodes import drain, removal
+from volstore.cli.nodes import drain
 from volstore.cli.operator import health
 from volstore.cli.volumes import copies, overview
 from volstore.client import HttpError, SyncClient
@@ -20,22 +20,6 @@ from volstore.core.replicas.check_rows import Check
 from volstore.core.replicas.checks import ReportChecks
 from volstore.core.replicas.reports import ReportPool
 from volstore.protocol.replicas import ALONE, DETACHED, IN_STEP, LET_GO, PARTED, TAKE_OVER
-
-
-@pytest.fixture
-async def serve(registries, monkeypatch):
-    """Gives a function after which the server and a machine share that machine's state."""
-    registry, url = await registries()
-    monkeypatch.setenv("VOLSTORE_ADDR", url)
-    monkeypatch.setattr(overview, "on_terminal", lambda: True)
-    monkeypatch.setattr(removal, "_FIRST_VERSION", [0, 1])  # This server calls itself 0.1.0.
-
-    def share(machine):
-        registry.fsm.restore(list(machine.fsm.capture().chunks()))
-        machine.fsm = registry.fsm
-        return machine
-
-    return share
 
 
 def lines(result):

@@ -137,7 +137,7 @@ from volstore.core.nodes.commands import (
     UpdateDrain,
 )
 from volstore.core.nodes.plugin_commands import DeregisterPlugin, RegisterPlugin
-from volstore.core.nodes.removal import RemoveNode
+from volstore.core.nodes.removal import RemoveLostNode, RemoveNode
 from volstore.core.nodes.rows import Drain, NodePool, reported
 from volstore.core.notify.commands import RecordTold, SetReceivers
 from volstore.core.notify.rows import Told
@@ -325,6 +325,7 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (DeleteNode("n1"), {"nodes", "n1"}),
     (DeleteNode("none"), {"nodes"}),
     (RemoveNode("n1"), set()),
+    (RemoveLostNode("n1"), set()),
     (RemoveNode("n1", by_itself=True), {"n1"}),
     (PutAllocationsV1((allocation("a1"), allocation("a3"))), {"nodes", "n1"}),
     (PutAllocationsV1((allocation("a1"), allocation("a2", node_id="n2"))), {"nodes"}),

@@ -43,6 +43,7 @@ from volstore.core.lifecycle.commands import AskPlugins
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import DeleteNodePool, EndDrain, PutNodePool, SweepNode
 from volstore.core.nodes.plugin_commands import DeregisterPlugin, RegisterPlugin
+from volstore.core.nodes.removal import RemoveLostNode
 from volstore.core.notify.commands import RecordTold, SetReceivers
 from volstore.core.replicas.checks import CompareCopies
 from volstore.core.replicas.commands import ReplaceCopy, UseCopy
@@ -79,6 +80,7 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         LogIn,
         PutClusterKeys,
         PutJoinToken,
+        RemoveLostNode,
         PutLimitedJoinToken,
         SweepClaims,
         SweepClaimsOfGoneAllocations,

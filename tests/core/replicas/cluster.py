@@ -29,13 +29,14 @@ KEY, DISK = ("default", "v"), ("p", "ext-v")
 GIB = 2**30
 
 
-def host(name, *, pool="", healthy=True, address="", sector=0, is_old=False):
-    """The report of a node with replicated storage. With `is_old`, the node has release 0.4.0."""
+def host(name, *, pool="", healthy=True, address="", sector=0, is_old=False, called=""):
+    """The report of a node with replicated storage. With `is_old`, the node has release 0.4.0. `name` is its ID, and
+    also its name unless it is `called` otherwise."""
     info = NodeFlags(id=name, accessible_topology=Topology({POOL_KEY: pool or f"pool-{name}"}))
     able = ControllerFlags(supports_create_delete=True, supports_expand=True)
     row = node(
         name,
-        name=name,
+        name=called or name,
         node_plugins={"p": fingerprint(healthy=healthy, node_info=info)},
         controller_plugins={"p": fingerprint(healthy=healthy, controller_info=able)},
     )

@@ -16,17 +16,20 @@ from random import Random
 
 from tests.core.attachments.helpers import report
 from tests.core.failover import backup, restore
-from tests.core.machine import Machine
+from tests.core.machine import Machine, allocation
+from tests.core.replicas import cluster
 from tests.core.replicas.cluster import GIB, creation, hosts, work
 from volstore.api.attachments.copies import replicas_on, retired_on
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
+from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import WRITE
 from volstore.core.failover.commands import PauseFailover, SetFailover
 from volstore.core.kept.commands import EmptyBin, RestoreVolume
 from volstore.core.lifecycle.commands import DeleteVolume, ExpandVolume
 from volstore.core.nodes.commands import SetNodeStatus, UpdateDrain
+from volstore.core.nodes.removal import RemoveLostNode
 from volstore.core.nodes.rows import Drain
 from volstore.core.refused.commands import ReportRefusedUses
 from volstore.core.refused.rows import RefusedUse
@@ -55,7 +58,8 @@ class Lives(Machine):
         self.accepted[getattr(command, "request", type(command).__name__)] += outcome.status == 200
         for node in NODES:
             old, self.work[node] = self.work[node], (replicas_on(state, node), retired_on(state, node))
-            assert old == self.work[node] or state.attachments.host(node).work_index > before, (node, command)
+            known = state.attachments.host(node)
+            assert old == self.work[node] or known is None or known.work_index > before, (node, command)
         ports = {(row.port, row.external_id) for row in (*state.replicas, *state.replicas.retired)}
         assert len(dict(ports)) == len(ports)
         for volume in (*state.oldest_volumes(), *(row.volume for row in state.kept)):
@@ -110,11 +114,25 @@ class Lives(Machine):
                 row = pick(rows)
                 if self.do(UseCopy(*row.key, node, row.pair.epoch)).status == 200:
                     self.written[row.key] = self.data[row.pair.sides(node)[0].id]
+            case 7 if seldom:
+                self.remove_as_lost(node)
             case 5 | 6:
                 drain = UpdateDrain(node, Drain() if seldom else None, eligible=True)
                 self.do(pick((FenceNode(node, seldom), PauseFailover(seldom), drain)))
             case _:
                 self.done(SetNodeStatus(node, "down" if seldom else "ready"))
+
+    def remove_as_lost(self, node):
+        """The host was taken for lost, and joins again with its copies. Its owner removes those that were replaced."""
+        self.done(SetNodeStatus(node, "down"))
+        self.done(FenceNode(node, True))
+        replaced = [old.copy.id for old in self.state.replicas.retired_on(node)]
+        if self.do(RemoveLostNode(node)).status == 200:
+            for copy_id in replaced:
+                self.data.pop(copy_id, None)
+            self.done(cluster.host(node))
+            report(self, node)
+            self.done(PutAllocationsAnywhere((allocation(node, node_id=node),)))
 
     def host(self, node):
         if not self.is_up(node):

@@ -11,7 +11,6 @@ from tests.core.replicas.cluster import (
     DISK,
     GIB,
     KEY,
-    answer,
     ask,
     create,
     creation,
@@ -24,7 +23,7 @@ from tests.core.replicas.cluster import (
     sees,
     work,
 )
-from tests.core.volume_backups.saving_fleet import SavingFleet
+from tests.core.replicas.saving import Saving
 from volstore.api.attachments.copies import has_grown
 from volstore.api.lifecycle.operations import named_view
 from volstore.core.attachments.commands import FenceNode
@@ -198,21 +197,6 @@ def test_an_inherited_disk_gets_a_port_of_its_own(monkeypatch):
     restore(machine, data, foreign=True, hosts_checked=True)
     assert {row.external_id: row.port for row in machine.state.replicas} == {"ext-w": 7800, "ext-v": 7801}
     assert len({copy.id for row in machine.state.replicas for copy in row.pair.copies}) == 4
-
-
-class Saving(SavingFleet):
-    def __init__(self):
-        super().__init__()
-        machine = replicated()
-        self.fsm, self.clock = machine.fsm, machine.clock
-        self.set_up()
-
-    def work(self):
-        while assigned := self.assigned():
-            if assigned[0].is_job:
-                self.done(self.call(assigned[0]))
-            else:
-                answer(self, assigned[0])
 
 
 def test_a_restore_takes_the_named_hosts_and_names_a_closed_port():

@@ -28,7 +28,7 @@ def test_some_lives_keep_the_promises():
 @pytest.mark.slow
 def test_many_lives_keep_the_promises_and_take_every_road():
     roads = {"ExpandVolume", "EmptyBin", "RestoreVolume", "ReplaceCopy", "UseCopy", "RestoreBackup", "RecallPair"}
-    assert run(range(4, 60)).keys() >= roads
+    assert (+run(range(4, 60))).keys() >= roads | {"RemoveLostNode"}
 
 
 @pytest.mark.slow

@@ -15,7 +15,7 @@ _VOLUMES = [volume for volumes in SERVICES.values() for volume in volumes]
 
 
 def upgrade(site, host, random):
-    """The steps of docs/install.md, for one host."""
+    """The package's own restart spares a server while another server is away. This owner restarts it all the same."""
     install(host, package.of_checkout())
     host.sh("systemctl restart volstore; systemctl restart volstore-node; systemctl try-restart volstore-replicated")
 

@@ -30,7 +30,7 @@ from volstore.core.lifecycle.disks.lives import main_volume
 from volstore.core.lifecycle.queue.placement import topology_of
 from volstore.core.nodes import commands as node_commands
 from volstore.core.nodes.executors import as_no_executor
-from volstore.core.nodes.removal import RemoveNode, is_the_node, tokens_of
+from volstore.core.nodes.removal import RemoveLostNode, RemoveNode, is_the_node, tokens_of
 from volstore.core.nodes.rows import Drain, Node, reported
 from volstore.core.state import State
 from volstore.core.store import tombstones
@@ -591,7 +591,10 @@ async def _remove(call: http.Call) -> http.Reply:
     await call.barrier()
     by_itself = not call.caller.rights(call.service.registry.state).acl.management
     had_own_token = bool(tokens_of(call.service.registry.state, node_id))
-    done = await http.commit(call, RemoveNode(node_id, by_itself=by_itself, shut_out=has_access_control))
+    command: RemoveNode | RemoveLostNode = RemoveNode(node_id, by_itself=by_itself, shut_out=has_access_control)
+    if call.query.flag("lost"):
+        command = RemoveLostNode(node_id, shut_out=has_access_control)
+    done = await http.commit(call, command)
     warnings = []
     if volumes := _volumes_only_on(call.service.registry.state, node_id):
         # A node gets no names, because it may not see all namespaces.
@@ -616,6 +619,9 @@ REMOVE = http.Write(
     before_body=lambda call, state, rights: rights.acl.management or is_the_node(state, rights, call.ids[0]),
     denial="a management token, or the node's own secret",
     summary="Remove a node for good, with its tokens and its policy",
+    parameters=(
+        http.Parameter("lost", "Also if it may have a volume's last good copy. It must be fenced.", http.BOOLEAN),
+    ),
     answer=NodeRemovedView,
     statuses=(404, 409),
     reply=_remove,

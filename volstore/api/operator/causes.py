@@ -9,12 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from volstore.api.common.views import View
 from volstore.api.health.views import problem_view
 from volstore.api.operator.health import silent_server
+from volstore.common.text import command_line
 from volstore.core.attachments.problems import PLUGIN_UNHEALTHY, STANDBYS_BLOCKED
+from volstore.core.backups.restored import unchecked
 from volstore.core.problem import NOTICE, PROBLEM, Problem
 from volstore.core.replicas.access import damage
 from volstore.core.replicas.problems import NO_COPY, ONE_COPY
@@ -23,9 +25,11 @@ from volstore.core.standbys.rows import HOLDING
 from volstore.core.state import State
 from volstore.core.usage.problems import STORAGE_FAULT, STORAGE_FULL
 from volstore.core.volume_backups.problems import BACKUP_FAILS, BACKUP_OLD
-from volstore.core.wording import node_name
+from volstore.core.wording import node_argument, node_name
 
 HOST_DOWN, BACKUPS_FAIL = "host-down", "backups-fail"
+_MOST_REPLACED = 3
+"""If more hosts than this are down, each host's cure names only that host."""
 
 
 class CauseView(View):
@@ -59,10 +63,14 @@ def causes_of(state: State, problems: Sequence[Problem]) -> list[CauseView]:
             hosts.setdefault((node_name(state, node_id), node_id), []).append(position)
         else:
             others.append(position)
-    causes = []
+    causes, replaceable = [], {host: word for host in sorted(hosts) if (word := _to_replace(state, *host))}
     for (name, node_id), effects in hosts.items():
         text = f"host {name} is down" if node_id else f"server {name} does not answer"
-        causes.append(_heading(HOST_DOWN, f"{HOST_DOWN}/{name}", text, node_id, problems, effects))
+        heading = _heading(HOST_DOWN, f"{HOST_DOWN}/{name}", text, node_id, problems, effects)
+        if (name, node_id) in replaceable:
+            words = [replaceable[name, node_id]] if len(replaceable) > _MOST_REPLACED else list(replaceable.values())
+            heading = replace(heading, cure=_replacing(state, words))
+        causes.append(heading)
     # A target that is away or full fails the backup of every volume.
     backups = [position for position in others if problems[position].kind in (BACKUP_FAILS, BACKUP_OLD)]
     if len(backups) > 1:
@@ -73,6 +81,22 @@ def causes_of(state: State, problems: Sequence[Problem]) -> list[CauseView]:
         causes.append(_view(problems[cause], effects))
         others = [position for position in others if position not in (cause, *effects)]
     return causes + _by_plugin(problems, others)
+
+
+def _to_replace(state: State, name: str, node_id: str) -> str:
+    """Return the word by which `volstore node replace` names this silent host, or "" if that command isn't for it."""
+    if node_id:
+        return node_argument(state, node_id) if state.attachments.host(node_id) is not None else ""
+    # The server has no node that is up. The leader forgets a node that has been down for long.
+    return name if state.attachments.used and not state.node_rows.names[name] else ""
+
+
+def _replacing(state: State, names: Sequence[str]) -> str:
+    condition = f"If {' and '.join(names)} {'are' if names[1:] else 'is'} gone for good"
+    if unchecked(state):
+        command = command_line("node replace --hosts-checked", *names)
+        return f"{condition}, and `volstore node status` lists every other host, run `{command}`."
+    return f"{condition}, run `{command_line('node replace', *names)}`."
 
 
 def _by_failed_storage(state: State, problems: Sequence[Problem], positions: list[int]) -> list[list[int]]:

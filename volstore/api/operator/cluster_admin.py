@@ -80,6 +80,7 @@ class ServerStatus:
       state is "" if the safeguard is off.
     - `heartbeat_interval` and the two election time-outs are its settings of these names, or 0 if it doesn't say.
     - `notify_program` is its setting of that name. `notify_faults` says by channel why it can't deliver notifications.
+    - `reload_fault` says why it has refused its last reload, and so goes on with its earlier settings.
     """
 
     name: str
@@ -129,6 +130,7 @@ class ServerStatus:
     election_timeout_max: float = 0.0
     notify_program: str = ""
     notify_faults: dict[str, str] = field(default_factory=dict)
+    reload_fault: str = ""
 
 
 @dataclass(frozen=True, slots=True)

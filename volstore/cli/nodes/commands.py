@@ -19,6 +19,7 @@ from volstore.cli.nodes.fence_devices import fence_device
 from volstore.cli.nodes.plugins import node_plugins
 from volstore.cli.nodes.pools import pool
 from volstore.cli.nodes.removal import remove
+from volstore.cli.nodes.replacement import replace
 from volstore.cli.volumes import overview
 from volstore.cli.volumes.views import show_allocations
 from volstore.cli_common.arguments import Group, complete_ids, output_options, reading
@@ -31,7 +32,7 @@ from volstore.protocol.volume_users import MOUNT_JOB
 
 _TITLES = {
     "The cluster's nodes": ("status", "volumes", "drain", "remove", "eligibility", "pool", "report"),
-    "After a failure": ("fence", "fence-device", "cancel", "hosts-checked"),
+    "After a failure": ("fence", "replace", "fence-device", "cancel", "hosts-checked"),
     "On this host": ("run", "doctor", "plugins", "wait", "adopt"),
     "Run by systemd and mount(8)": ("release", "seal", "mount-helper", "umount-helper"),
 }
@@ -43,6 +44,7 @@ def node() -> None:
 
 
 node.add_command(remove)
+node.add_command(replace)
 node.add_command(node_plugins)
 node.add_command(pool)
 node.add_command(fence_device)

@@ -18,7 +18,7 @@ from volstore.client import SyncClient, segment
 from volstore.common.text import command_line
 
 _ASK_SECONDS = 0.5
-_MUST_BE_RESET = (
+MUST_BE_RESET = (
     "The host must be off, or be reset before it reaches the storage again. If it was only cut off, paused or "
     "suspended, its kernel sends its waiting writes as soon as it can, and that destroys the next host's data."
 )
@@ -62,16 +62,16 @@ def fence(client: SyncClient, node_id: str, reason: str, force: bool, power_off:
             client.request("DELETE", f"{path}/fence", {})
             echo(f"Node {node} may have volumes again")
         elif power_off:
-            _confirm(f"This cuts the power of node {node}, with all that runs on it. Go on?", yes)
+            confirm(f"This cuts the power of node {node}, with all that runs on it. Go on?", yes)
             echo(f"Node {node} is fenced: {_switch_off(client, f'{path}/power-off', reason)}")
         else:
-            _confirm(f"{_MUST_BE_RESET}\nIs that certain for node {node}?", yes)
+            confirm(f"{MUST_BE_RESET}\nIs that certain for node {node}?", yes)
             client.put(f"{path}/fence", {"Reason": reason, "Force": force})
             echo(f"Node {node} is fenced: its volumes are free for others")
-            complain(f"{_MUST_BE_RESET} After its next boot: {command_line('node fence --off', node_id)}")
+            complain(f"{MUST_BE_RESET} After its next boot: {command_line('node fence --off', node_id)}")
 
 
-def _confirm(question: str, yes: bool) -> None:
+def confirm(question: str, yes: bool) -> None:
     """Ask the user if there is a terminal, and raise Failed if they decline."""
     if not yes and has_terminal() and not click.confirm(question, err=True):
         raise Failed("Nothing was changed")

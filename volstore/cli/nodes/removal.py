@@ -27,7 +27,7 @@ _FIRST_VERSION = [0, 3]
 """Servers can remove a node from this version on."""
 
 
-class _NotRemoved(Exception):
+class NotRemoved(Exception):
     """The node can't be removed now, and the text says why."""
 
 
@@ -47,57 +47,58 @@ def remove(client: SyncClient, node: str, timeout: float) -> None:
     The node is drained first, and the command waits until its volumes are unmounted. Then the node, its tokens, its
     policy and its fence device are removed. No volume is deleted. A node that is down and has volumes must be fenced
     first, and one with the last good copy of a replicated volume stays. Afterwards, `volstore setup remove` on the
-    machine removes its files.
+    machine removes its files. For a host that is gone for good, use `volstore node replace`.
     """
     with failing("removing the node"):
         try:
-            _check_servers(client)
-            node_id, name, is_listed = _find(client, node)
+            check_servers(client)
+            node_id, name, is_listed = find_node(client, node)
             if is_listed:
                 warnings = _drain_and_remove(client, node_id, name, timeout)
             else:
-                warnings = _remove_when_empty(client, node_id, name, timeout, is_listed=False)
-        except _NotRemoved as why:
+                warnings = remove_when_empty(client, node_id, name, timeout, is_listed=False)
+        except NotRemoved as why:
             raise Failed(f"Error: {why}. Nothing was changed") from None
     echo(f"Removed the node {name}. If the machine still runs, run `volstore setup remove` there")
     for warning in warnings:
         complain(f"Warning: {warning}")
 
 
-def _check_servers(client: SyncClient) -> None:
-    """Raise _NotRemoved if the servers would refuse any removal. A drain needs fewer rights than a removal, and older
+def check_servers(client: SyncClient) -> None:
+    """Raise NotRemoved if the servers would refuse any removal. A drain needs fewer rights than a removal, and older
     servers know it, so it would succeed and take the node's volumes away for nothing."""
     try:
         tokens_of_machines(client)
     except HttpError as error:
         if error.status != 403:
             raise
-        raise _NotRemoved(f"only a management token may remove a node: {error}") from None
+        raise NotRemoved(f"only a management token may remove a node: {error}") from None
     for server in client.get("/v1/operator/health")["Nodes"]:
         version = server["Node"]["version"] if server["Node"] else ""
         if version and [int(number) for number in re.findall(r"\d+", version)[:2]] < _FIRST_VERSION:
-            raise _NotRemoved(f"server {server['Name']} has version {version}, which can't remove nodes: upgrade it")
+            raise NotRemoved(f"server {server['Name']} has version {version}, which can't remove nodes: upgrade it")
 
 
 def _drain_and_remove(client: SyncClient, node_id: str, name: str, timeout: float) -> list[str]:
     """Drain the node, remove it, and return the servers' warnings.
 
-    Raises _NotRemoved if nothing was changed. Once the drain has begun, it raises Failed, whose message says how to end
+    Raises NotRemoved if nothing was changed. Once the drain has begun, it raises Failed, whose message says how to end
     the drain.
     """
     path = f"/v1/node/{segment(node_id)}"
     _volumes_left(client, path, name)  # This raises for a node whose volumes no drain can free.
     replicated = copy_states.replicated_volumes(client, node_id)
     if names := copy_states.depending_on(replicated, node_id):
-        raise _NotRemoved(
+        raise NotRemoved(
             f"node {name} may have the last good copy of {names}. First get a current copy on another host, as "
-            "`volstore status` advises, or delete the volume and empty the bin"
+            "`volstore status` advises, or delete the volume and empty the bin. If the host is gone for good, run "
+            f"`{command_line('node replace', name)}` instead"
         )
     client.put(f"{path}/drain", {"DrainSpec": {"Deadline": 0}})
     remedy = f"Repeat this command, or end the drain: {command_line('node drain --disable', name)}"
     try:
-        warnings = _remove_when_empty(client, node_id, name, timeout, is_listed=True)
-    except (_NotRemoved, ClientError) as why:
+        warnings = remove_when_empty(client, node_id, name, timeout, is_listed=True)
+    except (NotRemoved, ClientError) as why:
         raise Failed(f"Error: node {name} is drained, but not removed: {why}. {remedy}") from None
     except KeyboardInterrupt:
         complain(f"Node {name} is drained, but not removed. {remedy}")
@@ -108,7 +109,7 @@ def _drain_and_remove(client: SyncClient, node_id: str, name: str, timeout: floa
     return warnings
 
 
-def _find(client: SyncClient, given: str) -> tuple[str, str, bool]:
+def find_node(client: SyncClient, given: str) -> tuple[str, str, bool]:
     """Return the node's ID and name, and whether the registry still lists it.
 
     The leader forgets a node that has been down for a long time. But the token with which the node joined stays and
@@ -129,29 +130,36 @@ def _find(client: SyncClient, given: str) -> tuple[str, str, bool]:
 
 
 def tokens_of_machines(client: SyncClient) -> list[dict[str, Any]]:
-    """List the tokens that servers and nodes got when they joined. The list is empty if access control is off."""
+    """List the tokens that servers and nodes got when they joined. The list is empty if access control is off.
+
+    A login to the console has the name of the token that made it, but it expires, and it ends with that token.
+    """
     try:
-        return list(client.get("/v1/acl/tokens", filter='Name matches "^(node|server) "'))
+        named = client.get("/v1/acl/tokens", filter='Name matches "^(node|server) "')
+        return [token for token in named if not token["ExpirationTime"]]
     except HttpError as error:
         if error.status != 400:
             raise
         return []
 
 
-def _remove_when_empty(client: SyncClient, node_id: str, name: str, timeout: float, *, is_listed: bool) -> list[str]:
-    """Wait until the node has no volumes, remove it, and return the servers' warnings. Raises _NotRemoved."""
+def remove_when_empty(
+    client: SyncClient, node_id: str, name: str, timeout: float, *, is_listed: bool, is_lost: bool = False
+) -> list[str]:
+    """Wait until the node has no volumes, remove it, and return the servers' warnings. A node that `is_lost` may have
+    a volume's last good copy. Raises NotRemoved."""
     end, said, path = time.monotonic() + timeout, "", f"/v1/node/{segment(node_id)}"
     while True:
         why_not = _volumes_left(client, path, name) if is_listed else ""
         if not why_not:
             try:
-                return list(client.put(f"{path}/remove", None)["Warnings"])
+                return list(client.put(f"{path}/remove", None, lost="true" if is_lost else "")["Warnings"])
             except HttpError as error:
                 if error.status != 409:
                     raise
                 why_not = error.text
         if time.monotonic() > end:
-            raise _NotRemoved(f"{why_not} (waited {timeout:g} s)")
+            raise NotRemoved(f"{why_not} (waited {timeout:g} s)")
         if why_not != said:
             complain(f"Waiting: {why_not}")
             said = why_not
@@ -159,7 +167,7 @@ def _remove_when_empty(client: SyncClient, node_id: str, name: str, timeout: flo
 
 
 def _volumes_left(client: SyncClient, path: str, name: str) -> str:
-    """Say which volumes the node must still give up, or return "" if it has none. Raises _NotRemoved if the node is
+    """Say which volumes the node must still give up, or return "" if it has none. Raises NotRemoved if the node is
     down, because waiting wouldn't help then."""
     node = client.get(path)
     claimed = client.get("/v1/volumes", type="csi", namespace="*", node_id=node["ID"])
@@ -176,7 +184,7 @@ def _volumes_left(client: SyncClient, path: str, name: str) -> str:
         if error.status != 404:
             raise
         remedy = "volstore volume release"  # The node has no agent, so it can't be fenced.
-    raise _NotRemoved(
+    raise NotRemoved(
         f"node {name} is down, and may still write to {volumes}: make sure that its host is off, and run "
         f"`{remedy}` first"
     )

@@ -184,7 +184,7 @@ def restart_plan(client: SyncClient, run: str | None, timeout: float) -> None:
         members = members_of(client)
         found = client.get("/v1/operator/health")
         volumes = copy_states.replicated_volumes(client) if client.of_volstore else []
-    _refuse_the_first_release(found)
+    refuse_the_first_release(found)
     order = in_restart_order([server["Name"] for server in found["Nodes"]], _leader(found))
     # The HTTP address of a member that is away may be unknown, so its host is first taken from its Raft address.
     hosts = {server["name"]: host_and_port(server["raft_address"])[0] for server in _servers(found)}
@@ -204,7 +204,7 @@ def restart_plan(client: SyncClient, run: str | None, timeout: float) -> None:
     for name in order:
         others = [member for other, member in members.items() if other != name]
         answering, health = _wait(others, name, restarted, copies, timeout)
-        restarted[name] = _started(health, name)
+        restarted[name] = started_at(health, name)
         if _leader(health) == name:
             with failing("transferring leadership"):
                 answering.request("PUT", "/v1/operator/raft/transfer-leadership", {})
@@ -218,7 +218,7 @@ def restart_plan(client: SyncClient, run: str | None, timeout: float) -> None:
     echo("All servers were restarted, and have caught up")
 
 
-def _refuse_the_first_release(health: dict[str, Any]) -> None:
+def refuse_the_first_release(health: dict[str, Any]) -> None:
     """Raise Failed if a server runs the first release, which can't be upgraded one server at a time. Such a server is
     recognised by not saying whether it has caught up."""
     if old := [server["Name"] for server in health["Nodes"] if server["Node"] and "caught_up" not in server["Node"]]:
@@ -253,7 +253,7 @@ def _servers(health: dict[str, Any]) -> list[dict[str, Any]]:
     return [peer["server"] for server in health["Nodes"] if server["Node"] for peer in server["Node"]["peers"]]
 
 
-def _started(health: dict[str, Any], name: str) -> float | None:
+def started_at(health: dict[str, Any], name: str) -> float | None:
     """Return when a server's process began, or None if the server is away or too old to say."""
     return next(
         (server["Node"].get("started") for server in health["Nodes"] if server["Name"] == name and server["Node"]), None
@@ -264,7 +264,7 @@ def _not_restarted(health: dict[str, Any], restarted: Mapping[str, float | None]
     """Name a server that still runs its old process, or return "". A command such as `reboot` returns before the server
     stops, and the old process must not be taken for the restarted one."""
     for name, started in restarted.items():
-        if started is not None and _started(health, name) == started:
+        if started is not None and started_at(health, name) == started:
             return f"{name} still runs as before the command"
     return ""
 

@@ -21,6 +21,7 @@ from volstore.cli_common.arguments import Group, SingleDash, output_options, rea
 from volstore.cli_common.output import Failed, Form, ago, echo, failing, fields, table
 from volstore.cli_common.paging import Paging, choice_options
 from volstore.client import ClientError, HttpError, SyncClient, segment
+from volstore.common.quorum import majority
 from volstore.common.text import join_address, printable
 from volstore.protocol.volume_users import listed
 
@@ -156,6 +157,12 @@ def status(client: SyncClient, identifier: str | None, form: Form) -> None:
         if leader:
             _show_down_nodes(client)
             show_storage(client)
+    if problem and client.of_volstore and 0 < alive < majority(len(found["Members"])):
+        # The client's own error is about the last address that it has tried, which is only one of the dead servers.
+        problem = (
+            f"only {alive} of {len(found['Members'])} servers can be reached, which is no majority. If the others are "
+            'gone for good, follow "Lost hosts" in docs/recovery.md'
+        )
     if problem:
         raise Failed(f"Error determining leader: {problem}")
 

@@ -24,7 +24,7 @@ from volstore.core.lifecycle.problems import OPERATION_FAILS
 from volstore.core.nodes.plugins import needs_no_nodes
 from volstore.core.nodes.rows import Plugin
 from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
-from volstore.core.replicas.cures import fence_frees
+from volstore.core.replicas.cures import fence_frees, has_lost_both_hosts
 from volstore.core.standbys.problems import is_being_stopped
 from volstore.core.standbys.rows import WAITING
 from volstore.core.standbys.states import desired_state
@@ -218,6 +218,8 @@ def _some_volumes(keys: Sequence[Key]) -> str:
 
 
 def _unreachable(state: State, volumes: Iterable[Volume]) -> Iterator[Problem]:
+    # The problem of such a volume's copies says how to restore it, and this one would advise giving it up.
+    volumes = (volume for volume in volumes if not has_lost_both_hosts(state, volume))
     for plugin_id, keys, why, node_id in unreachable.among(state, volumes):
         about = keys[0] if len(keys) == 1 else ("", "")
         text = f"no node can mount {_some_volumes(keys)}: {why}"
@@ -351,6 +353,8 @@ def _of_claim(state: State, row: Attachment, claim: HostClaim, now: int) -> Prob
     """Return the problem of a claim whose mount is broken or overdue."""
     key = claim.namespace, claim.volume_id
     error, published = claim.error or row.error, claim.target_state == "published"
+    if published and error == phrases.STILL_ATTACHING:  # After a recovery, the mount works while the registry waits.
+        error = row.error
     if (published and not error) or is_lost(state, row.node_id):
         return None
     place = f"on node {row.node_id}" + (f" at {claim.path}" if claim.path else "")

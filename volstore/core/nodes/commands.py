@@ -353,10 +353,11 @@ def check_delete_node(state: State, command: DeleteNode) -> Refusal | None:
     return Refusal(404, "node not found") if node is None else _changed_meanwhile(node, command.if_modify_index)
 
 
-def removal_refusal(state: State, node_id: str) -> Refusal | None:
+def removal_refusal(state: State, node_id: str, *, is_lost: bool = False) -> Refusal | None:
     """Refuse to remove a node that has volumes, a running controller call, or the lock of a volume group.
 
-    They would all count as free afterwards. Nor may the node have the last good copy of a replicated volume.
+    They would all count as free afterwards. Nor may the node have the last good copy of a replicated volume, unless its
+    host `is_lost`.
     """
     rows = state.attachments.on_node(node_id)
     if rows:
@@ -373,13 +374,13 @@ def removal_refusal(state: State, node_id: str) -> Refusal | None:
             f"node {node_id} has the turn to change a volume group: let its agent finish, or, if that host is off for "
             f"good: volstore node fence {node_id}",
         )
-    return copies.removal_refusal(state, node_id)
+    return None if is_lost else copies.removal_refusal(state, node_id)
 
 
-def delete_node(state: State, command: DeleteNode, *, swept: bool = False) -> Refusal | None:
+def delete_node(state: State, command: DeleteNode, *, swept: bool = False, is_lost: bool = False) -> Refusal | None:
     """Remove the node. `swept` says that the leader does so because the node has been down for long."""
     old = state.node(command.id)
-    refusal = check_delete_node(state, command) or removal_refusal(state, command.id)
+    refusal = check_delete_node(state, command) or removal_refusal(state, command.id, is_lost=is_lost)
     if refusal is not None or old is None:
         return refusal
     keep_settings(state, command.id)

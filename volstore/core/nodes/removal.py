@@ -11,7 +11,7 @@ from volstore.common.text import command_line
 from volstore.core.acl.callers import Rights, is_node_of_all, may_join
 from volstore.core.acl.rows import GrantedToken
 from volstore.core.acl.tables import NODE_POLICY
-from volstore.core.commands import Command, Declaration
+from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.history.changes import NODE_GONE
 from volstore.core.nodes.commands import DeleteNode, delete_node
 from volstore.core.rules import Refusal
@@ -28,6 +28,15 @@ class RemoveNode(Command, frozen=True, tag="remove-node"):
 
     id: str
     by_itself: bool = False
+    shut_out: bool = False
+
+
+class RemoveLostNode(Command, frozen=True, tag="remove-lost-node"):
+    """Remove a node as RemoveNode does, although it may have the last good copy of a replicated volume. The node must
+    be down and fenced. This frees its name before a backup is restored, and erases nothing: the volume keeps the copy
+    in its pair, in case the node joins again."""
+
+    id: str
     shut_out: bool = False
 
 
@@ -48,14 +57,14 @@ def _fence_refusal(state: State, command: RemoveNode) -> Refusal | None:
     return None
 
 
-def _remove_node(state: State, command: RemoveNode) -> Refusal | None:
+def _remove_node(state: State, command: RemoveNode, *, is_lost: bool = False) -> Refusal | None:
     is_listed = state.node(command.id) is not None
     tokens, policy = tokens_of(state, command.id), NODE_POLICY + command.id
     if not command.id or not (is_listed or tokens or command.id in state.failover.notes.rows):
         return Refusal(404, "node not found")
     if refusal := _fence_refusal(state, command):
         return refusal
-    if is_listed and (refusal := delete_node(state, DeleteNode(command.id))):
+    if is_listed and (refusal := delete_node(state, DeleteNode(command.id), is_lost=is_lost)):
         return refusal
     for accessor_id in tokens:
         state.access.remove_token(accessor_id, state.index)
@@ -66,6 +75,13 @@ def _remove_node(state: State, command: RemoveNode) -> Refusal | None:
     if command.shut_out and (bool(tokens) if is_listed else not command.by_itself):
         state.failover.forget_node(command.id, state.index)
     return None
+
+
+def _remove_lost_node(state: State, command: RemoveLostNode) -> Refusal | None:
+    node, host = state.node(command.id), state.attachments.host(command.id)
+    if node is not None and not (node.status == "down" and host is not None and host.fenced):
+        return Refusal(409, f"node {command.id} counts as lost only while it is down and fenced")
+    return _remove_node(state, RemoveNode(command.id, shut_out=command.shut_out), is_lost=True)
 
 
 def is_the_node(state: State, rights: Rights, node_id: str) -> bool:
@@ -81,6 +97,15 @@ Declaration(
     may=lambda state, rights, command: (
         rights.acl.management or (command.by_itself and is_the_node(state, rights, command.id))
     ),
+    cause=NODE_GONE,
+    cost=lambda state, command, most: state.node_bytes(command.id) if state.node(command.id) is not None else 0,
+    names=lambda command: [command.id],
+)
+Declaration(
+    RemoveLostNode,
+    apply=_remove_lost_node,
+    level=13,
+    may=management_only,
     cause=NODE_GONE,
     cost=lambda state, command, most: state.node_bytes(command.id) if state.node(command.id) is not None else 0,
     names=lambda command: [command.id],

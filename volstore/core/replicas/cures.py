@@ -9,7 +9,7 @@ from volstore.core.failover.rules import is_automatic
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.replicas import access, condition, doubt
 from volstore.core.replicas.condition import GONE, Condition
-from volstore.core.replicas.placement import mismatch, place_on
+from volstore.core.replicas.placement import hosts_of_standbys, mismatch, place_on
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.standbys.queue import volumes_of
 from volstore.core.standbys.states import desired_state
@@ -22,12 +22,31 @@ from volstore.protocol.service_states import RUNNING
 REPLACE, USE = "replace", "use"
 
 
-def command(state: State, volume: Volume, verb: str, *arguments: str) -> str:
+def command(state: State, volume: Volume, verb: str, *arguments: str, **options: str) -> str:
     """Return a command of `volstore volume` between backticks, also for a volume that is kept or in the bin."""
-    options = {} if volume.namespace == DEFAULT_NAMESPACE else {"namespace": volume.namespace}
+    options |= {} if volume.namespace == DEFAULT_NAMESPACE else {"namespace": volume.namespace}
     if state.first_on_disk(volume.plugin_id, volume.external_id) is None:
         options["disk"] = volume.external_id
     return f"`{command_line(f'volume {verb}', volume.id, *arguments, **options)}`"
+
+
+def before_new_copies(state: State, row: ReplicatedDisk, volume: Volume, count: int) -> str:
+    """Say what must be done before the volume gets `count` new copies on hosts that can serve it, or return ""."""
+    hosts = {
+        node_id
+        for node_id in state.instances.node_ids(row.plugin_id)[1]
+        if place_on(state, row.plugin_id, node_id)
+        and not access.is_gone(state, node_id)
+        and not row.pair.is_on(node_id)
+    }
+    steps = []
+    if len(hosts) < count:
+        steps.append("set up new hosts with the line that `volstore setup token create --role server` prints, ")
+    has_service = state.standbys.service(state.standbys.queue_of((volume.namespace, volume.id))) is not None
+    if has_service and len(hosts.intersection(hosts_of_standbys(state, volume.namespace, volume.id))) < count:
+        where = "two hosts that shall have the copies" if count > 1 else "host that shall have the copy"
+        steps.append(f"repeat the service's volstore service install on the {where}, ")
+    return f"first {''.join(steps)}and then " if steps else ""
 
 
 def cure_of(state: State, row: ReplicatedDisk, own: Condition, other: Condition) -> str:
@@ -105,6 +124,12 @@ def gathering(state: State, service: Key, holder: str) -> str:
     plans = [moves_to(node_id) for node_id in standbys if suits(node_id) and not access.is_gone(state, node_id)]
     plans.sort(key=len)
     return f". To move the copies to a standby, run {' and '.join(plans[0])}" if plans and plans[0] else ""
+
+
+def has_lost_both_hosts(state: State, volume: Volume) -> bool:
+    """Whether the volume is replicated, and both of its nodes were removed."""
+    row = state.replicas.of(volume)
+    return row is not None and all(state.node(copy.node_id) is None for copy in row.pair.copies)
 
 
 def lacks_a_copy(state: State, volume: Volume) -> bool:

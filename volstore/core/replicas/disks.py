@@ -95,6 +95,8 @@ def _places(state: State, create: VolumeOperation, size: int) -> list[Place] | R
     if not ports.free_port(state, ""):
         return Refusal(409, f"all {len(PORTS)} ports for replicated volumes are taken: delete some, and empty the bin")
     preferred, service = (_listed(create, key) for key in (_PREFERRED, _SERVICE))
+    if state.has(levels.COPIES_GO_TO_STANDBYS) and any(access.is_gone(state, node_id) for node_id in preferred):
+        preferred += placement.hosts_of_standbys(state, create.namespace, create.name)
     if not preferred and (others := placement.hosts_of_service(state, create.namespace, create.name, service)):
         preferred = others[0]
         if service and user not in preferred:  # The service can't run on the node that has asked for its volumes.

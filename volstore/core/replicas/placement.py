@@ -119,6 +119,11 @@ def hosts_of_service(state: State, namespace: str, volume_id: str, named: Sequen
     return [[copy.node_id for copy in row.pair.copies] for row in filter(None, map(state.replicas.of, volumes))]
 
 
+def hosts_of_standbys(state: State, namespace: str, volume_id: str) -> list[str]:
+    """Return the nodes on which the volume's service runs or waits."""
+    return [row.node_id for row in state.standbys.of_volume(*state.standbys.queue_of((namespace, volume_id)))]
+
+
 def choose(
     state: State,
     need: Need,

@@ -92,6 +92,7 @@ class Findings(Frozen, frozen=True, kw_only=True):
     """The further part of an inventory. protocol/work.py explains the fields."""
 
     is_checked: bool = False
+    version: str = ""
     misplaced: str = ""
     would_delete: bool = False
     command: str = ""

@@ -183,6 +183,8 @@ REVERTS_FROM_THE_BIN = 13
 """A volume can be given one of its disks from the bin."""
 ENDED_ALLOCATIONS_GO = 13
 """Ended allocations don't keep their namespace from being deleted, and are deleted with it."""
+COPIES_GO_TO_STANDBYS = 13
+"""If a volume has lost hosts, the disk into which it is reverted prefers the hosts of its service's standbys."""
 FINDINGS = 13
 """A standby's inventory has findings, such as data that isn't on the service's volumes."""
 UPDATED_HOLDERS_RETURN = 13

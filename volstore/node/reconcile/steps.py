@@ -134,7 +134,7 @@ def _candidates(
             yield target.allocation_id, "the registry lists no such claim: nothing is unmounted for that"
         elif claim not in claimed and desired is not None:
             there = True
-            yield target.allocation_id, f"the volume is {desired.state}"
+            yield target.allocation_id, f"the volume is {desired.state}"  # See phrases.STILL_ATTACHING.
     if desired is None or unstaging or not claimed:
         if not there and (found := _unstage(desired, record, seen, plugin, must=revoked or unstaging)):
             yield STAGING, found

@@ -1,0 +1,180 @@
+"""`volstore node replace`: retires hosts that are gone for good, so that fresh hosts can join under their names.
+
+An owner loses a host, while the cluster knows a server and a node. This command does for both what `node fence`,
+`node remove`, `server remove` and `setup token create` do. If it is interrupted, it can be repeated.
+"""
+
+from __future__ import annotations
+
+import shlex
+import time
+from dataclasses import dataclass
+
+import click
+
+from volstore.cli.nodes import removal
+from volstore.cli.nodes.fences import MUST_BE_RESET, confirm
+from volstore.cli.volumes import copy_states
+from volstore.cli_common.arguments import SingleDash, connected
+from volstore.cli_common.output import Failed, NotFound, complain, echo, failing
+from volstore.client import ClientError, HttpError, SyncClient, segment
+from volstore.protocol.join_token import TTLS
+from volstore.setup.members import end_token, remove_member
+
+_LOOK_EVERY = 0.5
+_DOWN_SECONDS = 45.0
+"""The servers notice a dead node within this time, also just after a recovery."""
+_DETACH_SECONDS = 600.0
+
+
+@dataclass(frozen=True, slots=True)
+class _Host:
+    """`node_id` is "" if the host has no node. After a recovery, a server is no member, but still has its `tokens`."""
+
+    name: str
+    node_id: str
+    is_listed: bool
+    is_member: bool
+    tokens: tuple[str, ...]
+
+    @property
+    def is_server(self) -> bool:
+        return self.is_member or bool(self.tokens)
+
+
+@click.command(
+    "replace",
+    cls=SingleDash,
+    short_help="Retire a host that is gone for good, for a fresh one.",
+    examples=["volstore node replace a", "volstore node replace --hosts-checked a b"],
+)
+@click.argument("names", metavar="HOST...", nargs=-1, required=True)
+@click.option("--hosts-checked", is_flag=True, help="After a recovery: also do `volstore node hosts-checked`.")
+@click.option("--yes", is_flag=True, help="Don't ask. Without a terminal, nothing is asked anyway.")
+@connected
+def replace(client: SyncClient, names: tuple[str, ...], hosts_checked: bool, yes: bool) -> None:
+    """Retire hosts that are OFF and gone for good, and print the lines by which fresh hosts join under their names.
+
+    Each host is fenced, and its node and its server are removed with their tokens. As with `volstore node fence`, two
+    hosts may write to one disk if the host still runs. The command is refused for a host that answers.
+
+    No volume is deleted. `volstore status` then says how each volume gets its second copy, or its backup. The printed
+    lines have a join token, so treat them as a secret.
+    """
+    with failing("replacing the host"):
+        try:
+            removal.check_servers(client)
+            hosts = list(dict.fromkeys(_find(client, name) for name in names))
+            for host in hosts:
+                _wait_until_down(client, host)
+        except removal.NotRemoved as why:
+            raise Failed(f"Error: {why}. Nothing was changed") from None
+        last_copies = {host: _last_copies(client, host) for host in hosts}
+        for host, volumes in last_copies.items():
+            if volumes:
+                complain(f"Warning: {host.name} may have the last good copy of {volumes}")
+        confirm(f"{MUST_BE_RESET}\nIs that certain for {' and '.join(host.name for host in hosts)}?", yes)
+        for host in hosts:  # A detach may wait for another of these hosts, so all are fenced first.
+            _fence(client, host)
+        if hosts_checked:
+            _confirm_hosts(client)
+        for host in hosts:
+            _retire(client, host, has_last_copies=bool(last_copies[host]))
+    _invite(client, hosts)
+
+
+def _find(client: SyncClient, given: str) -> _Host:
+    """Raises NotFound, and NotRemoved if the host's server answers."""
+    try:
+        node_id, name, is_listed = removal.find_node(client, given)
+    except NotFound:
+        node_id, name, is_listed = "", given, False
+    member = next((one for one in client.get("/v1/operator/health")["Nodes"] if one["Name"] == name), None)
+    if member is not None and member["Node"]:
+        raise removal.NotRemoved(f"the server {name} answers, so its host isn't gone")
+    tokens = tuple(
+        token["AccessorID"]
+        for token in removal.tokens_of_machines(client)
+        if (token["Name"], token["Type"]) == (f"server {name}", "management")
+    )
+    host = _Host(name, node_id, is_listed, member is not None, tokens)
+    if not (host.node_id or host.is_server):
+        raise NotFound(f"No node and no server is called {given}; see volstore status")
+    return host
+
+
+def _wait_until_down(client: SyncClient, host: _Host) -> None:
+    """Raises NotRemoved if the host's node agent goes on sending heartbeats."""
+    end, has_said = time.monotonic() + _DOWN_SECONDS, False
+    while host.is_listed and client.get(f"/v1/node/{segment(host.node_id)}")["Status"] != "down":
+        if time.monotonic() > end:
+            raise removal.NotRemoved(f"the node {host.name} is up, so its host isn't gone")
+        if not has_said:
+            complain(f"Waiting: the node {host.name} doesn't count as down yet")
+            has_said = True
+        time.sleep(_LOOK_EVERY)
+
+
+def _last_copies(client: SyncClient, host: _Host) -> str:
+    if not host.is_listed:
+        return ""
+    return copy_states.depending_on(copy_states.replicated_volumes(client, host.node_id), host.node_id)
+
+
+def _fence(client: SyncClient, host: _Host) -> None:
+    if not host.is_listed:
+        return
+    path = f"/v1/node/{segment(host.node_id)}"
+    try:
+        client.get(f"{path}/volumes")
+    except HttpError as error:
+        if error.status != 404:
+            raise
+        return  # The node has no node agent, so it can't be fenced.
+    client.put(f"{path}/fence", {"Reason": "its host is gone for good", "Force": False})
+
+
+def _confirm_hosts(client: SyncClient) -> None:
+    try:
+        client.request("PUT", "/v1/operator/hosts-checked", {})
+    except HttpError as error:
+        if error.status != 409:
+            raise
+        complain(f"Warning: --hosts-checked was not needed: {error.text}")
+
+
+def _retire(client: SyncClient, host: _Host, *, has_last_copies: bool) -> None:
+    """The server goes last, so that a repeated command still knows that the fresh host shall be a server."""
+    if host.node_id:
+        try:
+            warnings = removal.remove_when_empty(
+                client, host.node_id, host.name, _DETACH_SECONDS, is_listed=host.is_listed, is_lost=has_last_copies
+            )
+        except removal.NotRemoved as why:
+            raise Failed(f"Error: node {host.name} isn't removed: {why}. Repeat this command") from None
+        echo(f"Removed the node {host.name}")
+        for warning in warnings:
+            complain(f"Warning: {warning}")
+    if host.is_member:
+        remove_member(client, host.name)
+        echo(f"Removed the server {host.name}")
+    for accessor_id in host.tokens:
+        end_token(client, accessor_id)
+
+
+def _invite(client: SyncClient, hosts: list[_Host]) -> None:
+    """A cluster without access control or HTTPS has no join tokens, and its hosts are retired all the same."""
+    tokens: dict[str, str] = {}
+    for host in hosts:
+        role = "server" if host.is_server else "node"
+        if role not in tokens:
+            try:
+                tokens[role] = client.put("/v1/join/token", {"Role": role, "TTL": TTLS[role]})["Token"]
+            except ClientError as error:
+                complain(f"Warning: no join token was made: {error}")
+                return
+        line = f"volstore setup {role} --join {tokens[role]} --name {shlex.quote(host.name)}"
+        echo(f"\nOn the fresh host {host.name}, within {TTLS[role]}:\n  {line}")
+    if any(host.node_id for host in hosts):
+        echo("\nAdd the option for storage that the lost host had, such as --replicated 50GiB.")
+    echo("Afterwards, `volstore status` names each further step.")

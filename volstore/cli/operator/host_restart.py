@@ -1,0 +1,133 @@
+"""`volstore setup restart`: restarts a host's server, plugins and node agent, as the package does after an upgrade.
+
+A tool may upgrade all hosts at once, and each host would then see that the two other servers are well. So the hosts
+queue up first. A host's place in the queue is a token without any right, and the oldest such token has the turn. Tokens
+serve for that because the servers that still run the older release can store them, and because they expire if their
+host dies.
+"""
+
+from __future__ import annotations
+
+import socket
+import time
+from collections.abc import Callable
+from datetime import UTC, datetime
+
+from volstore import shipped
+from volstore.cli.operator.health import refuse_the_first_release, risk_of_restarting, started_at
+from volstore.cli_common.output import Failed, complain, echo
+from volstore.client import ClientError, Connection, SyncClient, segment
+from volstore.common.text_files import Unreadable, read_text
+from volstore.server.config.config import ConfigError, load
+from volstore.setup.machine import Machine
+from volstore.setup.members import without
+from volstore.setup.services import Systemd, output_of
+
+_PLACE = "restart of the server "
+"""The name of a place in the queue begins like this."""
+_LOOK_EVERY = 0.5
+_TURN_SECONDS, _SAFE_SECONDS, _START_SECONDS = 300.0, 10.0, 120.0
+"""How long a host waits for its turn, then for the other servers, and then for its own server."""
+_PLACE_TTL = "10m"
+"""This must be longer than those three waits together."""
+
+
+def restart_host(machine: Machine) -> None:
+    """Restart what runs. Raises Failed if the server must go on, after all the rest has been restarted."""
+    Systemd(machine).check_rights()
+    try:
+        if _running("volstore.service"):
+            _restart_server(machine)
+    finally:
+        plugins = [unit.name.replace("@", "@*") for unit in shipped.plugin_units()]
+        if units := _running(*plugins, "volstore-node.service"):
+            output_of("systemctl", "try-restart", *units)
+            echo(f"Restarted {', '.join(units)}")
+
+
+def _running(*patterns: str) -> list[str]:
+    """List the units that have a process. A unit that only orders a shutdown has none, and must not be restarted."""
+    lines = output_of("systemctl", "list-units", "--plain", "--no-legend", "--state=running", *patterns).splitlines()
+    return [line.split()[0] for line in lines]
+
+
+def _restart_server(machine: Machine) -> None:
+    if not (machine.etc / "admin-token").exists():
+        raise Failed(
+            "Error: the server wasn't restarted, because it has no token from `volstore setup` to ask the others: use "
+            "`volstore operator restart-plan`"
+        )
+    try:
+        config = load({}, {}, hostname=socket.gethostname(), config_file=str(machine.etc / "volstore.toml"))[0]
+        secret = read_text(machine.etc / "admin-token").strip()
+        own = SyncClient(Connection(f"https://{config.http_advertise}", secret, cacert=str(machine.ca)))
+        restart_in_turn(
+            without(own, config.name),
+            config.name,
+            lambda: output_of("systemctl", "restart", "--no-block", "volstore.service"),
+        )
+    except (ConfigError, Unreadable, ClientError) as error:
+        raise Failed(f"Error restarting the server: {error}. Mend that, and run `volstore setup restart`") from None
+    echo("Restarted volstore.service")
+
+
+def restart_in_turn(client: SyncClient, name: str, restart: Callable[[], object]) -> None:
+    """Call `restart` when the other servers have a majority without the server `name`, and none of them restarts. Then
+    wait until that server has caught up. Raises Failed and ClientError."""
+    health = client.get("/v1/operator/health")
+    refuse_the_first_release(health)
+    if len(health["Nodes"]) < 3:
+        raise Failed(
+            "Error: the server wasn't restarted, because the cluster can't do without it. When a short outage suits "
+            "you, run `systemctl restart volstore`"
+        )
+    body = {"Name": _PLACE + name, "Type": "client", "Policies": ["none"], "ExpirationTTL": _PLACE_TTL}
+    place = client.put("/v1/acl/token", body)
+    try:
+        why_not = _wait(lambda: _ahead(client, place), _TURN_SECONDS) or _wait(
+            lambda: risk_of_restarting(client.get("/v1/operator/health"), name), _SAFE_SECONDS
+        )
+        if why_not:
+            raise Failed(f"Error: the server wasn't restarted: {why_not}. Later, run `volstore setup restart`")
+        before = started_at(client.get("/v1/operator/health"), name)
+    except BaseException:
+        _leave(client, place)
+        raise
+    # If anything fails from here on, the place stays until it expires, because the restart may still be to come.
+    restart()
+    if why_not := _wait(lambda: _why_not_back(client, name, before), _START_SECONDS):
+        raise Failed(f"Error: the server isn't back after its restart: {why_not}. See `journalctl -u volstore`")
+    _leave(client, place)
+
+
+def _ahead(client: SyncClient, place: dict[str, object]) -> str:
+    """Name another server's earlier place in the queue, or return ""."""
+    for other in client.get("/v1/acl/tokens", filter=f'Name matches "^{_PLACE}"'):
+        is_valid = other["ExpirationTime"] and datetime.fromisoformat(other["ExpirationTime"]) > datetime.now(UTC)
+        if is_valid and other["CreateIndex"] < place["CreateIndex"] and other["Name"] != place["Name"]:
+            return f"the {other['Name']} comes first"
+    return ""
+
+
+def _leave(client: SyncClient, place: dict[str, object]) -> None:
+    client.delete(f"/v1/acl/token/{segment(str(place['AccessorID']))}")
+
+
+def _why_not_back(client: SyncClient, name: str, before: float | None) -> str:
+    try:
+        health = client.get("/v1/operator/health")
+    except ClientError as error:
+        return str(error)
+    is_old_process = before is not None and started_at(health, name) == before
+    return f"{name} still runs as before" if is_old_process else risk_of_restarting(health, "", [name])
+
+
+def _wait(why_not: Callable[[], str], seconds: float) -> str:
+    """Wait until `why_not` returns "". If the time runs out, return its last reason."""
+    began, said = time.monotonic(), ""
+    while (why := why_not()) and (waited := time.monotonic() - began) < seconds:
+        if why != said and waited > _SAFE_SECONDS:
+            complain(f"Waiting: {why}")
+            said = why
+        time.sleep(_LOOK_EVERY)
+    return why
