@@ -395,6 +395,24 @@ def test_a_run_that_has_stood_still_while_it_was_mounting_asks_before_it_starts_
     service.reaches("a:holding", "a starts")
 
 
+@pytest.mark.parametrize(("variables", "status"), [({}, 143), ({"NOTIFY_SOCKET": "/nonexistent"}, 0)])
+def test_only_a_service_exits_with_0_when_it_is_cut_short(pair, service, variables, status):
+    script = f"trap 'exit 143' TERM; echo a starts > {service.folder}/log; while :; do sleep 0.05; done"
+    run = service.start(pair[0], command=["sh", "-c", script], env=os.environ | variables)
+    service.reaches("a:holding", "a starts")
+    run.terminate()
+    assert run.wait(60) == status
+
+
+def test_a_failed_job_with_two_volumes_does_not_keep_the_service_from_starting(pair, service):
+    a, second = pair[0], f"{service.volume}-out"
+    service.fleet.volume(second)
+    assert service.start(a, f"--volume={second}:{a.user}/out", command=["false"]).wait(60) == 1
+    service.reaches("")
+    service.start(a)
+    service.reaches("a:holding", "a starts")
+
+
 def test_a_run_of_version_0_2_and_a_node_agent_of_it_take_turns_with_this_one(pair, service):
     a, old = pair[0], release("cc3796d3")
     c = service.fleet.host("c")
@@ -448,21 +466,3 @@ def test_a_bad_option_is_refused_before_the_node_agent_is_asked(option, said, tm
     ]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60)
     assert (done.returncode, said in done.stderr) == (2, True), done.stderr
-
-
-@pytest.mark.parametrize(("variables", "status"), [({}, 143), ({"NOTIFY_SOCKET": "/nonexistent"}, 0)])
-def test_only_a_service_exits_with_0_when_it_is_cut_short(pair, service, variables, status):
-    script = f"trap 'exit 143' TERM; echo a starts > {service.folder}/log; while :; do sleep 0.05; done"
-    run = service.start(pair[0], command=["sh", "-c", script], env=os.environ | variables)
-    service.reaches("a:holding", "a starts")
-    run.terminate()
-    assert run.wait(60) == status
-
-
-def test_a_failed_job_with_two_volumes_does_not_keep_the_service_from_starting(pair, service):
-    a, second = pair[0], f"{service.volume}-out"
-    service.fleet.volume(second)
-    assert service.start(a, f"--volume={second}:{a.user}/out", command=["false"]).wait(60) == 1
-    service.reaches("")
-    service.start(a)
-    service.reaches("a:holding", "a starts")

@@ -11,7 +11,7 @@ from volstore.cli.attachments.standbys import MOVE_WAIT, move_service, show_stan
 from volstore.cli.attachments.units import install, uninstall
 from volstore.cli.service_table import COLUMNS
 from volstore.cli.volumes.overview import read_overview, show_holders
-from volstore.cli_common.arguments import Duration, Group, complete_volume, connected, output_options
+from volstore.cli_common.arguments import Duration, Group, complete_volume, connected, output_options, reading
 from volstore.cli_common.output import Failed, Form, complain, echo, failing, fields
 from volstore.cli_common.verbs import add_list
 from volstore.client import HttpError, SyncClient, segment
@@ -30,7 +30,7 @@ _WAIT = click.option(
 
 @click.group(cls=Group, commands=[install, uninstall])
 def service() -> None:
-    """Install, list, move, stop and start services that fail over."""
+    """Install, move and stop services that fail over."""
 
 
 add_list(
@@ -47,7 +47,7 @@ add_list(
 @service.command(short_help="Show a service's state, hosts and problems.", examples=["volstore service status app"])
 @_VOLUME
 @output_options
-@connected
+@reading
 def status(client: SyncClient, volume_id: str, form: Form) -> None:
     """Show the state, the hosts and the problems of the service that uses VOLUME."""
     with failing("reading the service"):
