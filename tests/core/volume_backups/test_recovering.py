@@ -1,6 +1,7 @@
 """A volume that is recovered under its own name in a new cluster gets its settings back."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests.core.lifecycle.fleet import NODES
 from tests.core.volume_backups.saving_fleet import ADDRESS, SavingFleet
@@ -59,6 +60,13 @@ def restored(fleet, command=RECOVER):
     return own_facts(fleet.state, fleet.volume(command.id)), " ".join(notes(fleet.state, done))
 
 
+def dated(places, time):
+    """Give the only backup this time. A fleet's clock begins at 1,700,000,000."""
+    (folder,) = places[ADDRESS].folders.values()
+    folder.backups = {id: (replace(backup, time=time), content) for id, (backup, content) in folder.backups.items()}
+    return places
+
+
 def change_record(places, change):
     (folder,) = places[ADDRESS].folders.values()
     (definition,) = folder.definitions.values()
@@ -99,7 +107,7 @@ def test_only_a_recovery_gets_the_settings(id, how):
 
 
 def test_a_volume_that_was_created_too_early_gets_them_with_its_first_revert_only():
-    fleet = rebuilt(lost())
+    fleet = rebuilt(dated(lost(), 1_600_000_000))
     create(fleet)
     fleet.done(SetFacts(*V, {"backup_exclude": "/tmp"}))
     facts, told = restored(fleet, revert := commands.RevertToBackup(*V, "v"))
@@ -129,3 +137,10 @@ def test_a_better_schedule_that_the_owner_has_given_the_new_namespace_counts():
     fleet = rebuilt(lost({}))
     fleet.done(commands.ScheduleBackups("default", DAY // 2, 90 * DAY))
     assert restored(fleet)[0] == {}
+
+
+def test_a_volume_that_is_older_than_the_backup_is_only_refreshed_and_keeps_its_settings():
+    """Otherwise a test cluster's volume would become protected, and lose its backups to the other's shorter time."""
+    fleet = rebuilt(dated(lost(), 2_000_000_000))
+    create(fleet)
+    assert restored(fleet, commands.RevertToBackup(*V, "v")) == ({}, "")

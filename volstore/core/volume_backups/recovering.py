@@ -13,14 +13,14 @@ from volstore.core.classes.rows import MANUAL, backup_pause_of
 from volstore.core.classes.use import class_of
 from volstore.core.facts.values import form_refusal, protects
 from volstore.core.lifecycle.disks import lives
-from volstore.core.lifecycle.rows import VolumeOperation
+from volstore.core.lifecycle.rows import SECOND, VolumeOperation
 from volstore.core.schedules.giving import schedule_words
 from volstore.core.schedules.rows import OFF
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volume_backups import ownership, settings
 from volstore.core.volume_backups.rows import Repository
-from volstore.core.volumes.rows import Volume
+from volstore.core.volumes.rows import Volume, dates
 from volstore.protocol import volume_facts as facts
 from volstore.protocol.backup_jobs import INHERITED, PLUGIN
 
@@ -58,15 +58,19 @@ def inherited(state: State, volume: Volume) -> dict[str, str]:
 def is_recovery(state: State, job: VolumeOperation, repository: Repository) -> bool:
     """Whether the restore brings another cluster's volume back under its own name, and is no rehearsal.
 
-    A revert counts only for a volume that still has its first disk, as when its service has started too early. A test
-    cluster that is refreshed from another cluster's backups again and again keeps its own settings.
+    A revert counts only for a volume that is younger than the backup and still has its first disk, as when its service
+    has started too early. A test cluster's volume that is refreshed from a living cluster keeps its own settings.
     """
     if not state.has(levels.RECOVERED_SETTINGS) or state.volume_backups.is_read_only(job.namespace):
         return False
     volume = state.volume(job.namespace, job.volume_id)
     is_of_other_cluster = repository.disk is None and not ownership.is_former_tenants(state, repository)
     has_own_name = job.name.rpartition("/")[0] == job.volume_id
-    return is_of_other_cluster and has_own_name and (volume is None or lives.has_first_disk(state, volume))
+    restored = (saved for saved in repository.backups if saved.id == job.parameters["backup"])
+    is_in_its_place = volume is None or (
+        lives.has_first_disk(state, volume) and any(saved.time * SECOND < dates(volume)[0] for saved in restored)
+    )
+    return is_of_other_cluster and has_own_name and is_in_its_place
 
 
 def noted(reported: Mapping[str, str]) -> dict[str, str]:
