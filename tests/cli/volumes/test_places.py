@@ -118,3 +118,11 @@ async def test_a_class_of_throw_away_volumes_gets_no_notice(run, cluster):
     for words in ("create db --class scratch", "delete db", "create db --class scratch"):
         await run(words)
     assert notices(cluster) == []
+
+
+async def test_a_deleted_volumes_disk_brings_its_settings_back_so_that_its_backups_stay_as_long(saved, run, cluster):
+    await run("backup schedule db --every 24h --keep 9000h")
+    await run("delete db --despite-snapshots")
+    await run("create db --class fast")
+    await run("revert db --from-bin pid-1")
+    assert "kept for 9000h" in await run("export db")

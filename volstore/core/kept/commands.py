@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from volstore.core.acl.callers import MOUNT, Rights
 from volstore.core.classes.rules import hides_a_secret
 from volstore.core.commands import Command, Declaration, in_namespace
-from volstore.core.facts.values import advice, protection_refusal
+from volstore.core.facts.values import advice, own_facts, protection_refusal, set_facts
 from volstore.core.history.changes import BROUGHT_BACK, REQUEST
 from volstore.core.kept import bin, keeping, reverting
 from volstore.core.kept.rows import KeptVolume
@@ -389,7 +389,10 @@ def _revert_to_kept(state: State, command: RevertToKept) -> Refusal | None:
     state.kept.delete(row.id, state.index)
     former = row.volume
     result = CallResult(id=disk, size=former.capacity, context=former.context, topologies=former.topologies)
-    reverting.swap_disk(state, volume, result, snapshots_survive=command.snapshots_survive)
+    volume = reverting.swap_disk(state, volume, result, snapshots_survive=command.snapshots_survive)
+    if former.create_index != volume.create_index:
+        # A deleted volume's backups come back with its disk, and another schedule might prune them early.
+        set_facts(state, volume, row.facts | own_facts(state, volume))
     return None
 
 
