@@ -14,7 +14,7 @@ IN_MANUAL = [name for name, part in PARTS.items() if part.in_manual]
 
 
 def test_each_table_of_the_manual_has_a_part_that_writes_it():
-    assert set(re.findall(r"<!-- bench (\w+) -->", report.PAGE.read_text())) == set(IN_MANUAL)
+    assert set(re.findall(r"<!-- bench ([\w-]+) -->", report.PAGE.read_text())) == set(IN_MANUAL)
 
 
 @pytest.mark.parametrize("part", IN_MANUAL)

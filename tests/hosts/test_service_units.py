@@ -105,10 +105,10 @@ def test_slips_in_a_containers_mounts_are_named_and_lose_no_data(lab):
     a.sh("systemctl start docker; docker import -c 'VOLUME /pg/data' /bb.tar pg; docker save pg -o /srv/shared/pg.tar")
     b.sh("systemctl start docker; docker load -i /srv/shared/pg.tar")
 
-    def installs(host, mount):
+    def installs(host, mount, option=""):
         run = f"docker run --rm --init --network none -v {mount} pg"
-        run += " /bin/sh -c 'cd /pg/data; /bin/touch row; /bin/sleep 600'"
-        return host.sh(f"cd /; volstore service install db /srv/db -- {run}")
+        run += " /bin/sh -c '/bin/touch /pg/data/row; /bin/sleep 600'"
+        return host.sh(f"cd /; volstore service install {option} db /srv/db -- {run}")
 
     def problems():
         return " ".join(problem["Text"] for problem in lab.api("GET", "/v1/volume/csi/db/problems"))
@@ -148,6 +148,8 @@ def test_slips_in_a_containers_mounts_are_named_and_lose_no_data(lab):
         installs(a, mount)
         assert b.run("volstore service move db a").returncode
         until(lambda: "lack volume db" in problems() and b.sh("docker ps -q"), "the service is back on b")
+    installs(a, "/srv/db/folder:/pg/data", "--may-differ")
+    b.sh("volstore service move db a")
 
 
 def test_a_script_that_misses_the_last_holders_volume_gives_the_turn_up_until_it_is_mended(lab):

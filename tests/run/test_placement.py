@@ -4,7 +4,7 @@ import pytest
 
 from volstore.linux.engines.containers import Container
 from volstore.run.engines import Facts
-from volstore.run.placement import Verdict, compare, judge, judge_use
+from volstore.run.placement import Verdict, compare, judge, judge_declared
 
 
 def container(name, *mounts):
@@ -58,7 +58,8 @@ def test_a_container_that_has_yet_to_start_causes_no_false_alarm(mount, expected
         ({"/pg": "pg"}, "new", False, False),
         ({"/typo": "pg"}, "old", False, True),
         ({"/typo": "pg"}, "new", True, True),
-        ({"/pg/data": "pg/folder"}, "old", False, True),
+        ({"/pg/data": "pg/folder"}, "new", False, True),
+        ({"/pg/data": "pg/folder", "/log": "pg/log"}, "old", False, True),
         ({"/pg/data/pg": "pg"}, "old", False, True),
     ],
 )
@@ -68,18 +69,17 @@ def test_a_container_must_have_the_volume_where_the_last_holders_had_it(own, ima
 
 
 @pytest.mark.parametrize(
-    ("point", "filled", "home", "age", "expected"),
+    ("point", "declared", "is_filled", "age", "expected"),
     [
-        ("/typo", ["0" * 64], "/", 1, True),
-        ("/typo", ["0" * 64, "pg"], "/pg/data", 1, True),
-        ("/typo", ["0" * 64, "pg"], "/", 1, None),
-        ("/typo", ["0" * 64, "pg"], "/", 11, False),
-        ("/typo", [], "/pg/data", 11, False),
-        ("/pgdata", ["0" * 64], "/pgdata", 1, False),
-        ("/pg/data/uploads", ["0" * 64], "/pg/data", 1, False),
+        ("/typo", ["/data"], True, 1, True),
+        ("/data/deeper", ["/data"], True, 1, True),
+        ("/typo", ["/data"], False, 1, None),
+        ("/elsewhere", ["/data"], False, 11, False),
+        ("/uploads", ["/tmp"], True, 1, False),
+        ("/data", ["/config", "/data"], True, 1, False),
     ],
 )
-def test_an_unnamed_volume_must_not_be_used_in_place_of_the_services(point, filled, home, age, expected):
-    db = container("db", local("0" * 64, "/pg/data"))._replace(started=0)
-    verdict = judge_use([db], {db.container: {point: "pg"}}, filled, {db.container: [home]}, age)
+def test_an_unnamed_volume_must_not_be_used_in_place_of_the_services(point, declared, is_filled, age, expected):
+    db = container("db", local("0" * 64, declared[0]))._replace(started=0, declared=declared)
+    verdict = judge_declared([db], {db.container: {point: "pg"}}, ["0" * 64] * is_filled, age)
     assert (verdict and verdict.would_delete) is expected

@@ -126,12 +126,6 @@ class ServiceContainers:
             for one in containers.mounts_of(each, [place])
         }
 
-    def homes(self) -> dict[Container, list[str]]:
-        """Return the working directories of each container's first processes, as paths in the container."""
-        return {
-            each.container: [processes.link(f"/proc/{pid}/cwd") for _, pid in each.members[:2]] for each in self.all()
-        }
-
     def other_writers(self) -> list[Running]:
         """Return the containers that can write a volume, and aren't known to be the service's."""
         found = [each for each in containers.every() if self.writable_points(each)]

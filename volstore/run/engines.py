@@ -50,6 +50,8 @@ class Facts(NamedTuple):
     mounts: Sequence[Mapping[str, Any]]
     hostname_file: str
     arguments: Sequence[str]
+    declared: Sequence[str] = ()
+    """The paths of the image's VOLUME."""
 
     @property
     def is_one_off(self) -> bool:
@@ -135,7 +137,9 @@ class Engines:
                 found += [_facts(engine, shown) for shown in _json_in(text)]
             except (ValueError, LookupError, TypeError) as error:
                 raise OSError(f"the output of {engine} inspect can't be read: {error!r}") from None
-        found = [each._replace(image_id=await self._common_id(each.container.engine, each.image_id)) for each in found]
+        for number, each in enumerate(found):
+            id = await self._common_id(each.container.engine, each.image_id)
+            found[number] = each._replace(image_id=id, declared=self._news.declared.get(each.image_id, ()))
         return sorted(found, key=lambda each: each.created)
 
     async def listed(self, engine: str, *options: str) -> list[Container]:
@@ -172,6 +176,7 @@ class Engines:
                 content = [shown["RootFS"]["Layers"], datetime.fromisoformat(shown["Created"]).timestamp(), settings]
             except (OSError, ValueError, LookupError, TypeError):  # A container's image may have been deleted.
                 return id
+            news.declared[id] = list((shown.get("Config") or {}).get("Volumes") or ())
             news.digests[id] = hashlib.sha256(json.dumps(content).encode()).hexdigest()[:32]
         return news.contents.get(news.digests[id], id)
 

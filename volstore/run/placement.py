@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from volstore.linux.engines.containers import Container
 from volstore.run.engines import Facts
 
 FILLING_SECONDS = 10.0
 """A container with an unnamed volume gets so many seconds to show where it keeps its data."""
+_SCRATCH = ("/tmp", "/var/tmp", "/run", "/var/run", "/var/cache", "/var/log")
+"""By the Filesystem Hierarchy Standard, a program keeps no data of its users there."""
 Points = Mapping[Container, Mapping[str, str]]
 """For each container that was seen running, the volume that the kernel shows at each of its mount points."""
 
@@ -62,39 +64,43 @@ def compare(
     each: Facts, volumes: Collection[str], own: Mapping[str, str], held: Mapping[str, str], images: Collection[str]
 ) -> Verdict:
     """Compare a container's mounts with those that the last holder's had. Both map paths in the container to a volume
-    or a folder in it, and each volume must keep one of its mounts. An image that isn't among that holder's `images` may
-    have its data elsewhere, unless it still declares a volume at such a path."""
-    declared = {mount["Destination"] for mount in each.unnamed_volumes}
+    or a folder in it. Nothing else may be mounted at such a path. Only an image that isn't among that holder's `images`
+    may do without all of a volume's paths."""
+    mounted = {mount["Destination"]: "" for mount in each.unnamed_volumes} | dict(own)
     for volume in volumes:
         had = {place: source for place, source in held.items() if Path(source).is_relative_to(volume)}
-        if had and had.items().isdisjoint(own.items()) and (each.image_id in images or declared & had.keys()):
-            text = f"the container {each.name} lacks {had[min(had)]} at {min(had)}, where the last holder's had it"
-            return Verdict(text + _cure(each, min(had)), each.is_removed, [volume])
+        wrong = [place for place, source in had.items() if mounted.get(place, source) != source]
+        if wrong or (had and had.keys().isdisjoint(own) and each.image_id in images):
+            place = min(wrong or had)
+            text = f"the container {each.name} lacks {had[place]} at {place}, where the last holder's had it"
+            return Verdict(text + _cure(each, place), each.is_removed, [volume])
     return Verdict()
 
 
-def judge_use(
-    found: Sequence[Facts], points: Points, filled: Collection[str], homes: Mapping[Container, list[str]], now: float
-) -> Verdict | None:
-    """Find a container that uses an unnamed volume in place of the service's, as after a slip in the target of a bind.
-    Either only the unnamed volume is among the `filled` ones, or the container works in it, as a database does in its
-    data directory. `homes` are the working directories. Returns None if it is too early."""
+def judge_declared(found: Sequence[Facts], points: Points, filled: Collection[str], now: float) -> Verdict | None:
+    """An image's VOLUME says where its data lies. Find a container that has a service's volume at none of those paths,
+    as after a slip in the target of a bind, and has files there in an unnamed volume. `filled` are the unnamed volumes
+    with files. Returns None if it is too early."""
     verdict: Verdict | None = Verdict()
     for each in found:
-        shown, places = points.get(each.container, {}), [Path(home) for home in homes.get(each.container, ())]
-        is_used = not shown or any(home.is_relative_to(point) for home in places for point in shown)
-        for mount in () if is_used else each.unnamed_volumes:
-            if not _overlaps(place := mount["Destination"], shown):
-                is_home = any(home.is_relative_to(place) for home in places)
-                if mount["Name"] in filled and (is_home or not any(volume in filled for volume in shown.values())):
-                    text = f"the container {each.name} has files in an unnamed volume at {place}, and mounts volume "
-                    return Verdict(f"{text}{shown[min(shown)]} at {min(shown)}{_cure(each, place)}", each.is_removed)
-                verdict = None if abs(now - each.started) < FILLING_SECONDS else verdict
+        for mount in in_doubt(each, shown := points.get(each.container, {})):
+            if mount["Name"] in filled:
+                place, point = mount["Destination"], min(shown)
+                text = f"the container {each.name} mounts volume {shown[point]} at {point}, but has files in an unnamed"
+                return Verdict(f"{text} volume at {place}{_cure(each, place)}, or name that volume", each.is_removed)
+            verdict = None if abs(now - each.started) < FILLING_SECONDS else verdict
     return verdict
 
 
-def _overlaps(place: str, points: Collection[str]) -> bool:
-    return any(Path(place).is_relative_to(point) or Path(point).is_relative_to(place) for point in points)
+def in_doubt(each: Facts, shown: Collection[str]) -> list[Mapping[str, Any]]:
+    """Return the unnamed volumes that may have data in place of the service's volumes, which are at `shown`."""
+    if not shown or any(_is_in(place, shown) for place in each.declared):
+        return []
+    return [mount for mount in each.unnamed_volumes if not _is_in(mount["Destination"], _SCRATCH)]
+
+
+def _is_in(place: str, folders: Collection[str]) -> bool:
+    return any(map(Path(place).is_relative_to, folders))
 
 
 def _asks(each: Facts, volume: str, path: str) -> bool:

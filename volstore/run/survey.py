@@ -15,7 +15,6 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from pathlib import Path
 from typing import Any
 
-from volstore.common.text import command_line
 from volstore.linux.engines import containers
 from volstore.linux.engines.compose import PROJECT_LABEL, SERVICE_LABEL, Project
 from volstore.linux.engines.containers import DOCKER, Container
@@ -158,8 +157,8 @@ class Survey:
                         await self._find_named()
                         if self._running.named or self._news.project or self._running.were_seen or self._engines.own:
                             asked_at = ticks()
-                            await self._look_for_files(found := await self._find())
-                            self._note(found)
+                            await self._look_for_files()
+                            self._note(await self._find())
                             self._running.labelled_at = asked_at
                             await self._tame_policies()
                         return
@@ -178,30 +177,14 @@ class Survey:
                 return [each for each in found if each.name in self._first]
         return await self._engines.members(self._news.project, "--all")
 
-    async def _look_for_files(self, found: list[Facts]) -> None:
-        """Note which volumes have files, if a container has an unnamed volume."""
-        unnamed = {mount["Name"]: mount["Source"] for each in found for mount in each.unnamed_volumes}
-        own = {volume: directory for directory, volume in self._volumes.items()}
-        for name, directory in (unnamed | own).items() if unnamed else ():
-            if name not in self._filled:
-                search = [
-                    "find",
-                    directory,
-                    "-name",
-                    "lost+found",
-                    "-prune",
-                    "-o",
-                    "!",
-                    "-type",
-                    "d",
-                    "-print",
-                    "-quit",
-                ]
-                try:
-                    has_files = bool(await self._engines.run(search))
-                except OSError:  # What this user can't read gives no reason for an alarm.
-                    has_files = name in own
-                self._filled |= {name} if has_files else set()
+    async def _look_for_files(self) -> None:
+        """Note which of the unnamed volumes that are in doubt have files."""
+        for each in self._known.values():
+            for mount in placement.in_doubt(each, self._points.get(each.container, ())):
+                with contextlib.suppress(OSError):  # Only root may read the engine's volumes.
+                    search = ["find", mount["Source"], "!", "-type", "d", "-print", "-quit"]
+                    if mount["Name"] not in self._filled and await self._engines.run(search):
+                        self._filled.add(mount["Name"])
 
     def note_restart(self) -> None:
         """Take the next containers for the command's, which starts again after a maintenance."""
@@ -312,11 +295,10 @@ class Survey:
         paths |= {id: service.paths[id] for id in self._expected if is_late}
         self._points = {id: shown for id, shown in self._points.items() if id in self._known or not found}
         verdict = placement.judge(paths, found, self._points)
-        if verdict == placement.Verdict() and self._is_single and self._expected:
+        if verdict == placement.Verdict() and self._is_single and self._expected and not service.may_differ:
             verdict = placement.compare(found[0], self._expected, self._sources, self._places, self._images)
         if verdict == placement.Verdict():
-            homes = self._running.homes() if any(each.unnamed_volumes for each in found) else {}
-            use = placement.judge_use(found, self._points, self._filled, homes, time.time())
+            use = placement.judge_declared(found, self._points, self._filled, time.time())
             verdict = use or (verdict if self._expected else None)  # A move doesn't wait for that.
         news.verdict = verdict or news.verdict
         if news.verdict is None:
@@ -357,11 +339,9 @@ class Survey:
             news.wake()
 
     def _give_up(self, volume: str) -> None:
-        where = {} if self._service.namespace == "default" else {"namespace": self._service.namespace}
         self._news.unfit = (
-            f"its containers lack volume {volume} where the last holder's had it: mend the command or script, and "
-            "repeat volstore service install. If that is meant, uninstall it on all hosts, and run "
-            + command_line("service forget", self._service.volume, **where)
+            f"its containers lack volume {volume} where the last holder's had it: mend the command or script there, "
+            "and repeat volstore service install. If another path or folder is meant, add --may-differ"
         )
         self._news.wake()
 

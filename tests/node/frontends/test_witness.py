@@ -12,6 +12,7 @@ from volstore.node.frontends.service_reports import Witness
 from volstore.protocol import plugin_properties
 from volstore.protocol.service_events import CUT_OFF, REACHES
 from volstore.protocol.work import Sickness
+from volstore.run.service import News
 from volstore.run.turn import Turn
 
 
@@ -57,9 +58,15 @@ async def test_a_holder_of_several_volumes_names_only_the_ways_of_the_one_that_h
     """Otherwise the server of the other volume would answer the standby, and an outage would fence the holder."""
     reports = asyncio.Queue()
     agent = SimpleNamespace(done=lambda do, asked: reports.put(asked))
-    news = SimpleNamespace(agent_takes_reports=True, frozen={})
+    news = News()
+    news.agent_takes_reports = True
     service = SimpleNamespace(
-        volume="db", storage_seconds=0, paths={"db": "", "wal": ""}, has_containers=False, variables=dict
+        volume="db",
+        command=["db"],
+        storage_seconds=0,
+        paths={"db": "", "wal": ""},
+        has_containers=False,
+        variables=dict,
     )
     children = SimpleNamespace(output_of=None)
     turn = Turn(
@@ -72,6 +79,7 @@ async def test_a_holder_of_several_volumes_names_only_the_ways_of_the_one_that_h
         cgroup=None,
         network=None,
         engines=SimpleNamespace(own=""),
+        barrier=SimpleNamespace(engines_named=set()),
     )
     turn._storage = [
         SimpleNamespace(ways=["tcp:127.0.0.1:1"], doubt="", is_hung=False),
