@@ -9,6 +9,7 @@ from __future__ import annotations
 import itertools
 import json
 import os
+import signal
 import subprocess
 import time
 from typing import NamedTuple
@@ -36,6 +37,7 @@ class Disk:
         self.file = machine.folder / f"{name}.disk"
         self._socket = machine.folder / f"{name}.socket"
         self._server, self._bad_offsets, self._serials = None, (), itertools.count()
+        self._is_read_only = False
         self.erase()
 
     def erase(self):
@@ -73,9 +75,20 @@ class Disk:
         return [*(word for node in nodes for word in ("-blockdev", json.dumps(node))), "-device", device]
 
     def switch_off(self):
+        """Under a running guest, the disk loses its cache, and gives only errors until the next `Machine.boot`."""
+        self._is_read_only = False
         if self._server is not None:
             self._server.kill()
             self._server.wait()
+
+    def hang(self):
+        """The disk answers no request until the next `Machine.boot`, which also loses its cache."""
+        self._server.send_signal(signal.SIGSTOP)
+
+    def turn_read_only(self):
+        """Every write fails until the next `Machine.boot`, as on a worn SSD."""
+        self._is_read_only = True
+        self.set_bad_sectors(*self._bad_offsets)
 
     def set_bad_sectors(self, *offsets):
         """From now on, also after a boot, exactly the sectors at these bytes can't be read. Unlike a disk that has
@@ -89,7 +102,11 @@ class Disk:
     def _faulty_nodes(self):
         """qemu can't change the errors of a node, so the guest has a node on top, which can switch to a new node."""
         errors = [{"event": "read_aio", "iotype": "read", "sector": offset // 512} for offset in self._bad_offsets]
+        errors += [{"event": "write_aio", "iotype": "write"}] * self._is_read_only
         name = f"{self.name}-faults{next(self._serials)}"
         faults = {"driver": "blkdebug", "node-name": name, "image": f"{self.name}-content", "discard": "unmap"}
         top = {"driver": "raw", "node-name": self.name, "file": name, "discard": "unmap"}
         return faults | ({"inject-error": errors} if errors else {}), top
+
+
+FAULTS = {"dies": Disk.switch_off, "hangs": Disk.hang, "turns read-only": Disk.turn_read_only}

@@ -10,6 +10,7 @@ import itertools
 import json
 import queue
 import shlex
+import signal
 import socket
 import subprocess
 import threading
@@ -168,6 +169,20 @@ class Machine:
     def pause(self, paused):
         """Its clocks and its watchdog stand still meanwhile. qemu flushes the disks of a guest that it pauses."""
         self.ask_qemu("stop" if paused else "cont")
+
+    @contextlib.contextmanager
+    def stalled(self):
+        """The hypervisor gives the guest no processor, while the guest's clocks go on."""
+        self._qemu.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self._qemu.send_signal(signal.SIGCONT)
+
+    def resets(self):
+        """Counts the panics and the resets by volstore-reset.service on the guest's console."""
+        console = (self.folder / "console").read_text(errors="replace")
+        return console.count("Kernel panic - not syncing: EXT4") + console.count("volstore resets this host")
 
     @property
     def is_on(self):

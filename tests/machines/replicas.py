@@ -81,9 +81,11 @@ def with_writer(cluster):
 
 
 class Replicas:
-    """The hosts named in `spare_disks` have their copies in a volume group, and all others in a pool file."""
+    """The hosts named in `spare_disks` have their copies in a volume group, and all others in a pool file. `options`
+    are for `volstore setup node`."""
 
-    def __init__(self, cluster, spare_disks="b"):
+    def __init__(self, cluster, spare_disks="b", options="--reset-on-failure"):
+        self._options = options
         self.cluster, self.lab, self._spare_disks = cluster, cluster.lab, spare_disks
         self.hosts = {}
         self.accepted_losses = set()
@@ -114,7 +116,7 @@ class Replicas:
         if name not in self.hosts:
             if not self.cluster.has_joined(name):
                 guest.write(f"/etc/systemd/system/{VOLUME}.service", UNIT)
-                self.cluster.node(name, f"--replicated {guest.pool.option}")
+                self.cluster.node(name, f"--replicated {guest.pool.option} {self._options}")
             self.listen_to(guest)
         return guest
 
@@ -214,6 +216,10 @@ class Replicas:
         """The logical volume below DRBD. The smaller one beside it has DRBD's metadata."""
         sizes = self.on(host, f"cd /sys/block/drbd{self.minor(host, volume)}/slaves; grep -H . */size").split()
         return "/dev/" + max(sizes, key=lambda line: int(line.split(":")[1])).split("/")[0]
+
+    def whole_resyncs(self, host):
+        """How often the host has marked a whole copy for a resync since its boot."""
+        return self.on(host, "dmesg").count("aka FullSync")
 
     def logical_volumes(self, host):
         return set(self.on(host, f"lvs {LVM} --noheadings -o lv_name 2>/dev/null").split())

@@ -1,6 +1,7 @@
-"""A cluster of release 0.4.0 is upgraded host by host, as docs/install.md says, while a replicated volume is in use."""
+"""A cluster of an old release is upgraded host by host, as docs/install.md says, while a replicated volume is used."""
 
 import compileall
+import contextlib
 from functools import partial
 
 from tests.machines import program
@@ -10,7 +11,6 @@ from tests.machines.replicas import PATH, VOLUME, Replicas
 from tests.machines.test_replicas_room import taken
 from tests.releases.trees import check_out
 
-RELEASE = "9c88811d"
 _SWITCH = "sed -i '1c {}' /opt/volstore/lib/*/site-packages/lab.pth; sync"
 
 
@@ -43,23 +43,49 @@ def fails_over(replicas):
     assert replicas.settle() == (new, old)
 
 
-def test_the_writer_outlasts_each_upgrade_and_fails_over_between_the_releases(guest_image, tmp_path):
-    release = check_out(RELEASE, tmp_path, "cluster", "volstore", "deploy")
+@contextlib.contextmanager
+def running_release(commit, guest_image, folder):
+    release = check_out(commit, folder, "cluster", "volstore", "deploy")
     compileall.compile_dir(release, quiet=1)
     with Lab(guest_image) as lab:
         cluster = OldCluster(lab, release)
         cluster.sh(f"tar -cC {release} cluster volstore deploy 1<>{cluster.shared_disks[0]}")
         at_once(*(partial(install_release, cluster, name) for name in "ab"))
-        replicas = Replicas(cluster, spare_disks="")
+        replicas = Replicas(cluster, spare_disks="", options="")
         replicas.start()
+        yield replicas
+
+
+def upgrade_server(cluster):
+    cluster.kill_server()
+    cluster.source = program.source()
+    cluster.start_server()
+
+
+def test_an_upgrade_from_0_5_0_copies_nothing_whole_and_protects_the_attached_copies(guest_image, tmp_path):
+    with running_release("88767761", guest_image, tmp_path) as replicas:
+        holder, other = hosts = replicas.settle()
+        run, before = replicas.writes(holder), [replicas.whole_resyncs(host) for host in hosts]
+        upgrade_server(replicas.cluster)
+        for host in (other, holder):
+            upgrade(replicas, host)
+            assert (replicas.settle(), replicas.writes(holder)) == (hosts, run)
+        assert [replicas.whole_resyncs(host) for host in hosts] == before
+        for restart, expected in ((other.boot, 1), (holder.reboot, 0)):
+            restart()
+            replicas.compare_copies()
+            assert replicas.whole_resyncs(restart.__self__) == expected
+
+
+def test_the_writer_outlasts_each_upgrade_and_fails_over_between_the_releases(guest_image, tmp_path):
+    with running_release("9c88811d", guest_image, tmp_path) as replicas:
+        cluster = replicas.cluster
         holder, other = hosts = replicas.settle()
         run, renewing = replicas.writes(holder), f"volstore volume copy replace {VOLUME} {other.name} {other.name}"
         assert "only while its host is switched off" in cluster.run(renewing).stdout
         replicas.on(holder, f"cd {PATH}; yes | head -c 24M >large; sync -f .; rm large; sync -f .")
 
-        cluster.kill_server()
-        cluster.source = program.source()
-        cluster.start_server()
+        upgrade_server(cluster)
         replicas.until(lambda: "upgrade that node" in cluster.run(renewing).stdout, "the new level is in use")
         upgrade(replicas, holder)
         assert (replicas.settle(), replicas.writes(holder)) == (hosts, run)

@@ -76,7 +76,7 @@ def setup() -> None:
     examples=[
         "volstore setup server",
         "volstore setup server --join TOKEN --host 10.0.0.2",
-        "volstore setup server --join TOKEN --replicated 50GiB",
+        "volstore setup server --join TOKEN --replicated 50GiB --reset-on-failure",
     ],
     params=list(_STORAGE),
     sections=dict.fromkeys(["plugins", *(option.name or "" for option in _STORAGE)], "Storage of a node"),

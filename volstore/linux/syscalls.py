@@ -21,6 +21,7 @@ _MS_PRIVATE: Final = 1 << 18
 _MS_SHARED: Final = 1 << 20
 _MS_STRICTATIME: Final = 1 << 24
 _MNT_DETACH: Final = 2
+_MCL_CURRENT_AND_FUTURE: Final = 3
 _UMOUNT_NOFOLLOW: Final = 8
 _OPEN_TREE: Final = 428
 _OPEN_TREE_CLONE: Final = 1
@@ -65,6 +66,11 @@ _libc = ctypes.CDLL(None, use_errno=True)
 def _mount(source: str | None, target: str, flags: int) -> None:
     from_ = os.fsencode(source) if source is not None else None
     _checked(_libc.mount(from_, os.fsencode(target), None, ctypes.c_ulong(flags), None), target)
+
+
+def lock_memory() -> None:
+    """Keep all present and future pages of this process in memory."""
+    _checked(_libc.mlockall(_MCL_CURRENT_AND_FUTURE), "memory")
 
 
 def bind(source: str, target: str) -> None:

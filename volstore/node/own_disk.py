@@ -1,4 +1,7 @@
-"""Tells the servers when the node agent can't write its records, so that no service waits for this host in vain."""
+"""Tells the servers when the node agent can't write its records, so that no service waits for this host in vain.
+
+The servers also learn whether the host would reset itself if its disk failed.
+"""
 
 from __future__ import annotations
 
@@ -9,6 +12,8 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
+from volstore.protocol.replica_notes import RESET_RECORD
+from volstore.protocol.replicas import RESETS
 from volstore.protocol.service_events import UNWRITABLE_ATTRIBUTE
 
 LOOK_SECONDS = 5.0
@@ -38,14 +43,18 @@ class OwnDiskWatch:
     def __init__(self, directory: Path, changed: Callable[[], None]) -> None:
         self._directory = directory
         self._changed = changed
-        self._why = why_unwritable(directory)
+        self._found = self._look()
+
+    def _look(self) -> dict[str, str]:
+        why, resets = why_unwritable(self._directory), {RESETS: "true" if RESET_RECORD.exists() else "false"}
+        return resets | ({UNWRITABLE_ATTRIBUTE: why} if why else {})
 
     def attributes(self) -> dict[str, str]:
-        return {UNWRITABLE_ATTRIBUTE: self._why} if self._why else {}
+        return self._found
 
     async def run(self) -> None:
         while True:
             await asyncio.sleep(LOOK_SECONDS)
-            before, self._why = self._why, why_unwritable(self._directory)
-            if self._why != before:
+            before, self._found = self._found, self._look()
+            if self._found != before:
                 self._changed()

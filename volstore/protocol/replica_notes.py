@@ -13,6 +13,8 @@ import msgspec
 
 CLOSED, BLANK, SERVING = "closed", "blank", "serving"
 """Only a disk that is `BLANK` may be formatted, and only a disk that is `SERVING` may get a new mount."""
+RESET_RECORD = Path("/run/volstore-reset/changes.json")
+"""This file exists while volstore-reset.service runs."""
 
 
 class Link(msgspec.Struct, frozen=True):

@@ -19,6 +19,9 @@ CONTENT = "content"
 """This key of a replicated volume's context names its file system, or is "block"."""
 STAYS_APART = "volstore.stays_apart"
 """A node has this attribute if its node agent obeys `Orders.apart`. The node agent of 0.4.0 doesn't."""
+RESETS = "volstore.resets_on_failure"
+"""This attribute of a node is "true" while volstore-reset.service runs there, and otherwise "false". The node agent of
+0.5.0 lacks it."""
 
 # The states of a copy in the log.
 

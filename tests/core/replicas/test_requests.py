@@ -49,6 +49,7 @@ def test_only_the_current_owner_ends_a_disks_blankness():
 def test_every_request_has_a_rule():
     words = {value for name, value in vars(replicas).items() if name.isupper() and isinstance(value, str)}
     others = "CURRENT UNPROVEN BEHIND CONTENT DISK_FAILED DISK_LOST SPLIT_BRAIN NEEDS_RESET STUCK UNLISTED STAYS_APART"
+    others += " RESETS"
     assert words - RULES.keys() == {getattr(replicas, name) for name in others.split()}
 
 

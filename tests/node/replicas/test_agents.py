@@ -80,7 +80,9 @@ def test_a_host_that_has_lost_its_stored_pair_leaves_the_servers_in_doubt(tmp_pa
     Simulation(0, tmp_path).play(story)
 
 
-@pytest.mark.parametrize(("fault", "full_syncs"), [("boot", 0), ("takeover", 0), ("disk", 1), ("resync", 1)])
+@pytest.mark.parametrize(
+    ("fault", "full_syncs"), [("agent", 0), ("reboot", 0), ("takeover", 0), ("power", 1), ("disk", 1), ("resync", 1)]
+)
 def test_only_a_copy_that_may_have_holes_is_copied_whole(tmp_path, fault, full_syncs):
     async def story(simulation):
         other = next(computer for computer in simulation.computers if not computer.host.primary)
@@ -91,13 +93,45 @@ def test_only_a_copy_that_may_have_holes_is_copied_whole(tmp_path, fault, full_s
         elif fault == "disk":
             other.change(drbd.fail_disk)
         else:
-            await other.restart(boots=True)
+            await other.restart(boots=fault != "agent", in_order=fault != "power")
         if fault == "resync":
             while other.host.connection != TARGET:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
-            await other.restart(boots=True)
+            await other.restart(boots=True, in_order=False)
         await simulation.becomes_well()
         assert sum(computer.full_syncs for computer in simulation.computers) == full_syncs
+
+    Simulation(0, tmp_path).play(story)
+
+
+@pytest.mark.parametrize("is_holder", [True, False])
+def test_a_copy_gets_back_what_its_root_disk_has_lost_although_its_host_could_note_nothing(tmp_path, is_holder):
+    def fail(*arguments, **more):
+        raise OSError("Input/output error")
+
+    async def story(simulation):
+        sick = next(computer for computer in simulation.computers if computer.host.primary == is_holder)
+        sick.pairs._write = fail
+        sick.change(lambda host, peer, linked: drbd.fail_disk(replace(host, whole=False, holes=True), peer, linked))
+        await asyncio.sleep(20)
+        await sick.restart(boots=True, in_order=False)
+        await simulation.becomes_well()
+        assert sick.host.whole
+
+    Simulation(0, tmp_path).play(story)
+
+
+def test_the_volume_returns_after_both_hosts_have_lost_power(tmp_path):
+    async def story(simulation):
+        for computer in simulation.computers:
+            await computer.stop_agent()
+            computer.change(drbd.down)
+            computer.notes.remove(DISK[1])
+            computer.full_syncs = 0
+        for computer in simulation.computers:
+            computer.start_agent()
+        await simulation.becomes_well()
+        assert [computer.full_syncs for computer in simulation.computers] == [1, 1]
 
     Simulation(0, tmp_path).play(story)
 

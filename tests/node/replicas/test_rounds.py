@@ -25,7 +25,7 @@ from tests.node.replicas.scripted import (
 from volstore.linux.filesystem.lock_files import locked
 from volstore.node.replicas import drbd, rounds
 from volstore.protocol.replica_notes import BLANK, CLOSED, SERVING, Link
-from volstore.protocol.replicas import BEHIND, CURRENT, UNPROVEN, RetiredCopy
+from volstore.protocol.replicas import BEHIND, CURRENT, UNPROVEN, Replica, RetiredCopy
 
 OWNER, IDLE = orders(owner="own"), orders(wanted=False)
 OUSTED = orders(UNPROVEN, owner="other", ousted="own")
@@ -246,7 +246,10 @@ async def test_a_primary_that_has_lost_the_volume_thaws_last(start, told):
         (["kill"], {"users": False}),
         (["disconnect --force=yes"], {"connection": drbd.STANDALONE, "handler": ""}),
         ([], {"kernel_uses": False}),
-        (["detach --force=yes"], {"disk": drbd.DISKLESS}),
+        (
+            ["flush", "detach --force=yes"] if isinstance(told, Replica) else ["detach --force=yes"],
+            {"disk": drbd.DISKLESS},
+        ),
         (["resume-io"], {"frozen": False}),
         (["unmount", "down"], {}),
     ):
@@ -258,8 +261,8 @@ async def test_a_primary_that_has_lost_the_volume_thaws_last(start, told):
 @pytest.mark.parametrize(
     ("seen", "deeds"),
     [
-        (STANDBY, ["disconnect --force=yes", "down"]),
-        (PRIMARY, [SEARCH, "unmount", "secondary", "disconnect --force=yes", "down"]),
+        (STANDBY, ["disconnect --force=yes", "flush", "down"]),
+        (PRIMARY, [SEARCH, "unmount", "secondary", "disconnect --force=yes", "flush", "down"]),
         (replace(LONE, primary=True, users=True), [SEARCH]),
         (replace(LONE, primary=True, kernel_uses=True), [SEARCH]),
         (STOPPED, []),
@@ -277,11 +280,11 @@ async def test_a_shutdown_gives_a_frozen_volume_up_and_kills_before_it_thaws(sta
     host.after = {
         "kill": FROZEN,
         "disconnect --force=yes": apart,
+        "flush": apart,
         "detach --force=yes": replace(apart, disk=drbd.DISKLESS),
         "resume-io": replace(apart, disk=drbd.DISKLESS, frozen=False),
     }
     host.pairs.store(KEY, OWNER.pair)
-    host.pairs.note_holes(KEY, possible=False)
     stopping = asyncio.create_task(host.rounds.stop_device())
     await asyncio.sleep(0)
     assert host.deeds == [SEARCH]
@@ -298,12 +301,34 @@ async def test_a_shutdown_does_not_unmount_a_volume_that_has_frozen_during_the_s
     assert host.deeds == [SEARCH]
 
 
-async def test_a_disk_that_fails_during_a_shutdown_is_copied_whole(start):
-    host = start(OWNER, replace(STANDBY, disk=drbd.DISKLESS))
-    host.pairs.store(KEY, OWNER.pair)
-    host.pairs.note_holes(KEY, possible=False)
+@pytest.mark.parametrize(
+    ("before", "after", "holes"),
+    [
+        (drbd.UP_TO_DATE, drbd.UP_TO_DATE, False),
+        (drbd.OUTDATED, drbd.OUTDATED, False),
+        (drbd.UP_TO_DATE, drbd.DISKLESS, True),
+        (drbd.DISKLESS, drbd.DISKLESS, True),
+        (drbd.INCONSISTENT, drbd.INCONSISTENT, True),
+    ],
+)
+async def test_a_shutdown_leaves_a_copy_without_holes_only_if_it_is_whole_after_its_flush(start, before, after, holes):
+    host = without_holes(start(IDLE, replace(STANDBY, disk=before)))
+    host.rounds.tell(None)
+    await host.round()
+    host.after = {"flush": replace(LONE, disk=after)}
     await host.rounds.stop_device()
-    assert host.pairs.may_have_holes(KEY)
+    assert (host.deeds[-1], host.pairs.may_have_holes(KEY)) == ("down", holes)
+
+
+async def test_a_copy_whose_flush_fails_is_stopped_and_may_have_holes(start):
+    async def fail(minor):
+        raise OSError("Input/output error")
+
+    host = start(IDLE, STANDBY)
+    await host.round()
+    host.flush = fail
+    await host.rounds.stop_device()
+    assert (host.deeds[-1], host.pairs.may_have_holes(KEY)) == ("down", True)
 
 
 async def test_a_blank_disk_gets_users_only_after_the_log_has_heard_of_its_file_system(start):
@@ -367,6 +392,7 @@ async def test_a_disk_is_attached_after_a_grant_and_with_our_handler(start, hole
     host.pairs.note_holes(KEY, possible=holes)
     attaching = ["use handler", *["full sync"] * holes, "attach"]
     assert [await host.round() for _ in range(3)] == [["ProvideCopy"], ["ask detached"], attaching]
+    assert host.pairs.may_have_holes(KEY)
 
 
 @pytest.mark.parametrize(
@@ -376,10 +402,10 @@ async def test_a_disk_is_attached_after_a_grant_and_with_our_handler(start, hole
         (replace(TARGET, connection=drbd.BEFORE_TARGET), True),
         (replace(STANDBY, disk=drbd.DISKLESS), True),
         (STOPPED, False),
-        (STANDBY, False),
+        (STANDBY, True),
     ],
 )
-async def test_a_resync_or_a_failed_disk_may_leave_holes(start, seen, holes):
+async def test_a_copy_that_an_older_release_has_attached_may_get_holes(start, seen, holes):
     host = without_holes(start(IDLE, seen))
     await host.round()
     assert host.pairs.may_have_holes(KEY) == holes
@@ -403,7 +429,7 @@ async def test_a_copy_is_flushed_before_it_is_called_in_step(start, disk):
     host = start(orders(UNPROVEN), STANDBY)
     host.after = {"flush": replace(STANDBY, disk=disk)}
     assert await host.round() == ["flush", "ask in-step"]
-    assert host.pairs.may_have_holes(KEY) == (disk == drbd.DISKLESS)
+    assert host.pairs.may_have_holes(KEY)
 
 
 @pytest.mark.parametrize("taker", ["earlier copy", "other disk", "other program"])
@@ -449,7 +475,7 @@ async def test_a_retired_copy_is_stopped_first_and_erased_only_on_the_servers_wo
     host.pairs.store(KEY, replace(IDLE.pair, copies=(replace(own, id="new") if has_successor else own, other)))
     host.after = {"down": STOPPED}
     host.rounds.tell(RETIRED)
-    assert [await host.round() for _ in range(3)] == [["down"], [], []]
+    assert [await host.round() for _ in range(3)] == [["flush", "down"], [], []]
     assert (host.rounds.is_erased, KEY in host.pairs.pairs) == (False, True)
     host.rounds.tell(replace(RETIRED, erase=True))
     assert [await host.round() for _ in range(2)] == [["RemoveCopy"], []]

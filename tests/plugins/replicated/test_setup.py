@@ -153,3 +153,8 @@ def test_auto_replaces_only_an_address_that_the_host_has_lost(fresh, monkeypatch
     monkeypatch.setattr(setup, "address_towards_servers", lambda machine, token: "10.0.0.77")
     assert fresh.set_up().set_up(None, "auto").settings.address == expected
     assert ("won't be encrypted" in capsys.readouterr().err) != has_old
+
+
+def test_a_rehearsal_never_changes_the_kernel(fresh):
+    assert_refused(fresh, "needs --replicated", None, None, reset_on_failure=True)
+    assert_refused(fresh, "can't work with --dir", reset_on_failure=True)

@@ -6,6 +6,7 @@ import time
 
 from tests.simulation.replicas.images import ModelWithImages
 from tests.simulation.replicas.moves import ModelWithMoves
+from tests.simulation.replicas.root_disks import ModelWithRootDisks
 from tests.simulation.replicas.search import Counterexample, search
 from tests.simulation.replicas.world import Model
 
@@ -16,8 +17,10 @@ def main():
     parser.add_argument("--slow-rounds", action="store_true", help="also interrupt the rounds that have no grant")
     parser.add_argument("--moves", action="store_true", help="also replace copies, change addresses, and shut down")
     parser.add_argument("--images", action="store_true", help="instead, also restore hosts and pause resyncs")
+    parser.add_argument("--root-disks", action="store_true", help="instead, also lose root disks and fence hosts")
     options = parser.parse_args()
     model = ModelWithImages if options.images else ModelWithMoves if options.moves else Model
+    model = ModelWithRootDisks if options.root_disks else model
     try:
         result = search(model(slow_rounds=options.slow_rounds), options.faults)
     except Counterexample as found:

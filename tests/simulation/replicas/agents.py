@@ -84,8 +84,10 @@ class Computer:
     async def shuts_down(self):
         return self.is_shutting_down
 
-    async def restart(self, *, boots):
-        self.is_shutting_down = boots and self.simulation.random.choice((True, False))
+    async def restart(self, *, boots, in_order=None):
+        self.is_shutting_down = boots and (
+            self.simulation.random.choice((True, False)) if in_order is None else in_order
+        )
         await self.stop_agent()
         self.is_shutting_down = False
         if boots:
@@ -210,6 +212,8 @@ class Computer:
         elif "4:0:0:0" in arguments:
             assert self.host.went_back, "a good copy was taken for an old image"
             self.change(drbd.forget)
+        elif "set-gi" in arguments:
+            self.change(lambda host, peer, linked: (replace(host, has_full_bitmap=host.holes), peer, linked))
         self.full_syncs += "set-gi" in arguments
         return f"0:0:0:0:{int(self.host.stored[:1] != (INCONSISTENT,))}:1:0:0:0:0:0"
 

@@ -76,7 +76,14 @@ class Host(Struct, frozen=True, cache_hash=True):
     barred: bool | None = None
     holds_back: bool = False
     unheard: bool = False
+    is_sick: bool = False
+    """The root disk has failed, so the node agent can store nothing."""
     # The remaining fields outlast a boot.
+    holes: bool = False
+    """The disk has lost its cache, and DRBD doesn't know that."""
+    has_full_bitmap: bool = False
+    """The next resync mends those holes."""
+    left_in_order: bool = False
     went_back: int = 0
     """The disk lacks writes that are in no bitmap."""
     broken: bool = False
@@ -261,7 +268,9 @@ def _begin_resync(host, peer, linked):
 
 def finish_as_target(host, peer, linked):
     """`drbd_resync_finished` runs on the target first. The source follows when the target's new state reaches it."""
-    host = replace(host, connection=CONNECTED, disk=UP_TO_DATE, whole=peer.whole and not host.went_back, crashed=False)
+    host = replace(host, holes=host.holes and not host.has_full_bitmap, has_full_bitmap=False)
+    whole = peer.whole and not (host.went_back or host.holes)
+    host = replace(host, connection=CONNECTED, disk=UP_TO_DATE, whole=whole, crashed=False)
     return host, replace(peer, uuids=UNFINISHED), linked
 
 
@@ -317,7 +326,8 @@ def attach(host, peer, linked):
 def down(host, peer, linked):
     """The device ends, by `drbdadm down` or with the host's power."""
     host = _without_disk(host)
-    lasting = {name: getattr(host, name) for name in ("broken", "whole", "uuids", "crashed", "stored", "holds_back")}
+    names = "broken", "whole", "uuids", "crashed", "stored", "holds_back", "holes", "has_full_bitmap", "left_in_order"
+    lasting = {name: getattr(host, name) for name in names}
     return Host(barred=host.barred and False, went_back=host.went_back and KNOWN, **lasting), peer, False
 
 

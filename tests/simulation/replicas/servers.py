@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from tests.core.replicas.cluster import DISK, KEY, replicated
 from volstore.core import fsm
+from volstore.core.attachments import fences
 from volstore.core.backups.commands import NoteRecovery
 from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import WRITE
@@ -35,6 +36,7 @@ class Log(Struct, frozen=True, cache_hash=True):
     """While the row is in doubt, the pairs that the two hosts have stored."""
     recalled_by: tuple = ()
     leaving: tuple = ()
+    fenced: str = ""
 
 
 class Pressure(NamedTuple):
@@ -63,7 +65,7 @@ class Servers:
         return Log(replace(self._row.pair, epoch=EPOCH, owner=self._row.pair.copies[0].id), "a")
 
     def _state(self, log, node, pressure):
-        key = log.holder, bool(log.stored), node, pressure
+        key = log.holder, bool(log.stored), node, pressure, log.fenced
         state = self._states.get(key)
         if state is None or _holder(state) != log.holder:  # A command has revoked the claim.
             state = self._states[key] = self._arranged(*key)
@@ -77,7 +79,7 @@ class Servers:
         state.take_events()
         return state
 
-    def _arranged(self, holder, recovered, node, pressure):
+    def _arranged(self, holder, recovered, node, pressure, fenced):
         machine = self._fresh.restored()
         if holder:
             machine.done(ClaimVolume(*KEY, holder, WRITE))
@@ -85,6 +87,8 @@ class Servers:
             machine.done(JoinQueue(*KEY, node, "boot", "run"))
         if pressure.other_is_down:
             machine.done(SetNodeStatus(NODES.replace(node, ""), "down"))
+        if fenced:
+            assert not fences.fence(machine.state, fenced, on=True, reason="", force=True)
         if recovered:
             machine.done(NoteRecovery())
             # Safety must not rest on the pause of failover, which an operator may end before the hosts have reported.
@@ -119,5 +123,5 @@ def _apply(state, log, command):
     status = fsm.apply(state, Stamped(state.stamp, command)).status
     row = state.replicas.get(DISK)
     if doubt.doubted_since(state, row):
-        return status, Log(row.pair, _holder(state), log.stored, row.recalled_by)
-    return status, Log(row.pair, _holder(state), leaving=tuple(state.replicas.leaving))
+        return status, Log(row.pair, _holder(state), log.stored, row.recalled_by, fenced=log.fenced)
+    return status, Log(row.pair, _holder(state), leaving=tuple(state.replicas.leaving), fenced=log.fenced)

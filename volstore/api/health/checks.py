@@ -24,7 +24,7 @@ from volstore.core.lifecycle import problems as operations
 from volstore.core.nodes.own_disk import of_own_disks
 from volstore.core.problem import KINDS, Problem
 from volstore.core.refused.reading import of_refused_uses
-from volstore.core.replicas import check_problems, room
+from volstore.core.replicas import check_problems, room, sick_hosts
 from volstore.core.replicas import problems as copies
 from volstore.core.schedules.consistency import of_inconsistent_schedules
 from volstore.core.schedules.running import of_schedules
@@ -136,6 +136,7 @@ CHECKS = [
     ),
     Check(lambda seen: mounts.of_hosts(seen.state), _of_no_volume),
     Check(lambda seen: of_own_disks(seen.state), _of_no_volume),
+    Check(lambda seen: sick_hosts.of_hosts(seen.state), _of_no_volume),
     Check(lambda seen: of_group_locks(seen.state, seen.now), _of_no_volume),
     Check(lambda seen: mounts.of_queues(seen.state), lambda seen, volume: mounts.of_queue(seen.state, _key(volume))),
     Check(

@@ -46,7 +46,8 @@ def fence(client: SyncClient, node_id: str, reason: str, force: bool, power_off:
 
     The host must be off, or be reset before it reaches the storage again. Pulling a cable or suspending a guest isn't
     enough: when the host is back, its kernel sends its waiting writes, and that destroys the next host's data. After
-    its next boot, --off lets it have volumes again.
+    its next boot, --off lets it have volumes again. A host that has only replicated volumes may still run, because the
+    other hosts cut its copies off.
 
     With --power-off, volstore switches the host off itself, also one that is still heard, and frees its volumes after
     the proof. That fence ends by itself at the host's next boot.

@@ -16,7 +16,7 @@ from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.rules import Refusal, Result, quoted, short
 from volstore.core.state import State
 from volstore.core.store import levels
-from volstore.protocol.replicas import BEHIND, CURRENT, PROMOTE, TAKE_OVER, UNPROVEN, WENT_BACK, Copy, Pair
+from volstore.protocol.replicas import ALONE, BEHIND, CURRENT, PROMOTE, TAKE_OVER, UNPROVEN, WENT_BACK, Copy, Pair
 
 OUTDATED = 412
 """The status of a request that names another epoch than the present one. Its sender must read and look again."""
@@ -81,6 +81,8 @@ def _ask(state: State, command: AskAboutCopy) -> Refusal | Result:
     pair, takes = requests.decide(row.pair, own.node_id, command.request), command.request in (PROMOTE, TAKE_OVER)
     if takes and not isinstance(pair, str) and not demand.is_wanted(state, row, own.node_id):
         pair = "the volume isn't due to this node"
+    if command.request == ALONE and demand.must_leave(state, row, own.node_id):
+        pair = "this node is fenced, and the other copy takes over"  # A sick host might never let go afterwards.
     if isinstance(pair, str):
         return Refusal(409, f"{command.request} of {short(row.external_id)} on node {own.node_id}: {pair}")
     if takes:

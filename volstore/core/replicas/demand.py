@@ -46,6 +46,13 @@ def is_wanted(state: State, row: ReplicatedDisk, node_id: str) -> bool:
     return bool(awaited) or (other.state != BEHIND and bool(access.absence(state, other)))
 
 
+def must_leave(state: State, row: ReplicatedDisk, node_id: str) -> bool:
+    """Whether this node is a fenced owner, from which the other copy can take over."""
+    own, other = row.pair.sides(node_id)
+    is_due = row.pair.owner == own.id and state.has(levels.FENCES_PART_COPIES) and is_fenced(state, node_id)
+    return is_due and not access.weakness(state, row, other)
+
+
 def _names(state: State, row: ReplicatedDisk, held: Attachment | None) -> list[Volume]:
     """The volumes whose standbys count. A second name can take the disk from a host only if that host uses the disk
     under that name. The same holds for a fence (failover/rules.py)."""
@@ -58,11 +65,12 @@ def _names(state: State, row: ReplicatedDisk, held: Attachment | None) -> list[V
 
 
 def _stays_apart(state: State, row: ReplicatedDisk, node_id: str) -> bool:
-    """Whether the other copy must get no more writes, because it is leaving or its node was removed. A copy that isn't
-    current may need that other copy."""
+    """Whether the other copy must get no more writes, because it is leaving, or its node was removed or is a fenced
+    owner. A copy that isn't current may need that other copy."""
     own, other = row.pair.sides(node_id)
     is_removed = state.has(levels.MOVING_COPIES) and state.node(other.node_id) is None and not unchecked(state)
-    return own.state == CURRENT and (is_removed or other.id in state.replicas.leaving.rows)
+    is_leaving = other.id in state.replicas.leaving.rows or must_leave(state, row, other.node_id)
+    return own.state == CURRENT and (is_removed or is_leaving)
 
 
 def orders_for(state: State, row: ReplicatedDisk, node_id: str) -> Orders:

@@ -84,14 +84,16 @@ def _needs_its_link(state: State, row: ReplicatedDisk) -> bool:
 
 
 def _follow_demand(state: State) -> None:
-    """Wake a disk's hosts when another copy is wanted. While both copies are current and their hosts are up, only a
-    host's own attachment decides that, and its changes wake the host already. So such disks cost almost nothing."""
+    """Wake a disk's hosts when another copy is wanted, or must leave. While both copies are current and their hosts
+    are up, only a host's own attachment decides that, and its changes wake the host already. So such disks cost almost
+    nothing."""
     gone = {node_id for node_id in state.replicas.node_ids() if access.is_gone(state, node_id)}
     for row in list(state.replicas):
         first, second = row.pair.copies
         wanted: tuple[str, ...] = ()
         if first.state != CURRENT or second.state != CURRENT or first.node_id in gone or second.node_id in gone:
-            wanted = tuple(copy.node_id for copy in row.pair.copies if demand.is_wanted(state, row, copy.node_id))
+            hosts = first.node_id, second.node_id
+            wanted = tuple(id for id in hosts if demand.is_wanted(state, row, id) or demand.must_leave(state, row, id))
         if wanted != row.woken_for:
             state.replicas.put(replace(row, woken_for=wanted))
             disks.wake(state, row.pair.copies)

@@ -35,7 +35,7 @@ class ReplicatedDisk(Frozen, frozen=True, kw_only=True):
     content: str = "ext4"
     """The file system that the disk gets while it is blank, or "block"."""
     woken_for: tuple[str, ...] = ()
-    """The nodes that were wanted when following.py last woke the hosts. Orders never depend on this."""
+    """The nodes that were wanted, or had to leave, when following.py last woke the hosts. Orders never read this."""
 
     def __repr__(self) -> str:
         """Leave out the secret."""

@@ -13,6 +13,7 @@ from volstore.core.failover.rules import is_automatic
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label, per_namespace
 from volstore.core.replicas.cures import fence_frees, gathering, lacks_a_copy
+from volstore.core.replicas.sick_hosts import switching_off
 from volstore.core.standbys import inventories, queue, sickness
 from volstore.core.standbys.rows import (
     HOLDING,
@@ -290,7 +291,8 @@ def _why_waiting(state: State, service: Service) -> str:
         host = node_name(state, node_id)
         if _is_down(state, node_id):
             return f"node {host} is down and has the volume: start it again{_fence_advice(state, service, node_id)}"
-        return f"node {host} still has the volume; volstore mounts there names what keeps it"
+        advice = switching_off(state, node_id)
+        return f"node {host} still has the volume; volstore mounts there names what keeps it{advice}"
     first = queue.next_up(state, *service.key)
     host = node_name(state, first.node_id) if first is not None else ""
     return f"it is the turn of node {host}, which hasn't claimed the volume; see the log of volstore run there"

@@ -189,6 +189,8 @@ FINDINGS = 13
 """A standby's inventory has findings, such as data that isn't on the service's volumes."""
 UPDATED_HOLDERS_RETURN = 13
 """A holder that has replaced an image, and has given its volumes up in order, isn't lost merely because it is down."""
+FENCES_PART_COPIES = 13
+"""The copy of a fenced owner is cut off and taken over, even while its DRBD is still connected."""
 
 
 @dataclass(frozen=True, slots=True)

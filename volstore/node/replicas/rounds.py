@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -177,8 +178,6 @@ class Rounds:
 
     async def _step_at_shutdown(self, note: Note, seen: Seen) -> bool:
         """Return whether nothing more can be done. The caller limits the wait for the users of a connected primary."""
-        if seen.disk == drbd.DISKLESS and not self._gave_up_disk and self._stored_copy() is not None:
-            self._host.pairs.note_holes(self.key, possible=True)
         step = steps.at_shutdown(await self._with_users(note, seen) if seen.primary else seen)
         if self._state(note.minor) != seen:  # It may have frozen during the search for its users.
             return False
@@ -211,6 +210,8 @@ class Rounds:
     async def _round(self) -> bool:
         """Return whether a step was taken, so that the next round follows at once."""
         (told, granted), self._grant = self._grant or (self.told, ""), None
+        if (note := self.note) is not None and note.minor in self._host.kernel.devices() and not self._gave_up_disk:
+            self._note_holes(possible=True)  # The node agent of 0.5.0 has attached disks without this note.
         if told != self.told:  # Newer orders have overtaken the grant, and need a round of their own.
             self.news.set()
         if told is None:
@@ -324,8 +325,6 @@ class Rounds:
         self._last_pipes = pipes
         self._provide(replica, seen)
         has_lost_disk = seen.disk == drbd.DISKLESS and note.minor in self._host.kernel.devices()
-        if seen.catches_up or (has_lost_disk and not self._gave_up_disk):
-            self._host.pairs.note_holes(self.key, possible=True)
         seen = self._with_memory(replica, note, seen, disk_has_failed=has_lost_disk and not self._gave_up_disk)
         if not (seen.primary and orders.wanted):
             self.change_note(state=CLOSED, why=steps.why_closed(orders, seen, replica.port))
@@ -352,7 +351,6 @@ class Rounds:
             self._gave_up_disk = True
         if step == Ask(replicas.IN_STEP):
             await self._host.kernel.flush(note.minor)
-            self._host.pairs.note_holes(self.key, possible=not self._state(note.minor).in_step)
         if isinstance(step, Ask):
             return await self._ask(replica, step.request)
         if step in (Do.AGREE, Do.REFUSE):
@@ -427,7 +425,9 @@ class Rounds:
         elif step is Do.ATTACH and (devices := self.backing.devices):
             self.backing.devices = None
             host.kernel.use_handler(host.handlers.install())
-            await commands.attach(*devices, may_have_holes=host.pairs.may_have_holes(self.key))
+            may_have_holes = host.pairs.may_have_holes(self.key)
+            host.pairs.note_holes(self.key, possible=True)  # Later, the disk of this note may fail with the copy's.
+            await commands.attach(*devices, may_have_holes=may_have_holes)
             self._gave_up_disk = False
             self.attaches += 1
         elif step is Do.FORGET and (devices := self.backing.devices):
@@ -451,10 +451,30 @@ class Rounds:
                 if step is Do.DOWN:
                     if self._state(note.minor).primary:
                         await host.users.unmount(note.device, self.key)
-                    await commands.down()
+                    await self._detach_in_order(note.minor, commands.down)
+        elif step is Do.DETACH and self._gave_up_disk:
+            await self._detach_in_order(note.minor, partial(commands.on_device, *_PLAIN_COMMANDS[step]))
         else:
             await commands.on_device(*_PLAIN_COMMANDS[step])
         return True
+
+    async def _detach_in_order(self, minor: int, detach: Callable[[], Awaitable[None]]) -> None:
+        """Only this shows that a copy has no holes (rule 13). The device must get no more writes."""
+        is_whole = steps.is_whole(self._state(minor))
+        if is_whole:
+            try:
+                await self._host.kernel.flush(minor)
+            except OSError as error:  # The disk must be detached all the same.
+                self._log.warning("copy_not_flushed", reason=str(error))
+                is_whole = False
+        is_whole = is_whole and steps.is_whole(self._state(minor))
+        await detach()
+        if is_whole:
+            self._note_holes(possible=False)
+
+    def _note_holes(self, *, possible: bool) -> None:
+        if self._stored_copy() is not None:  # Otherwise the note belongs to this copy's successor.
+            self._host.pairs.note_holes(self.key, possible=possible)
 
     # The other copies.
 

@@ -110,6 +110,11 @@ def at_shutdown(seen: Seen) -> Do:
     return Do.WAIT if seen.users or seen.kernel_uses else Do.DEMOTE
 
 
+def is_whole(seen: Seen) -> bool:
+    """Whether a flush now leaves the disk with every block that DRBD believes it to have."""
+    return seen.disk in (UP_TO_DATE, drbd.CONSISTENT, drbd.OUTDATED)
+
+
 def _as_primary(orders: Orders, seen: Seen, granted: str) -> Step:
     if seen.frozen:
         if not agrees(drbd.FENCE_PEER, granted):

@@ -25,15 +25,16 @@ from volstore.plugins.lvm.setup import existing_group
 from volstore.plugins.lvm.space import size_in_words
 from volstore.plugins.lvm.storage import in_words
 from volstore.plugins.lvm.verb import checked_name
-from volstore.plugins.replicated import NAME, PLUGIN_ID, POOL_KEY, host, mappings, pool_file, stopping
+from volstore.plugins.replicated import NAME, PLUGIN_ID, POOL_KEY, host, mappings, pool_file, reset, stopping
 from volstore.plugins.replicated.changes import CopyChanges
 from volstore.plugins.replicated.controller import EXTENT
 from volstore.plugins.replicated.pool import GROUP_LOCK
 from volstore.plugins.replicated.settings import Settings, load
 from volstore.plugins.replicated.verb import locks_in, socket_in
 from volstore.protocol.join_token import JoinToken
+from volstore.protocol.replica_notes import RESET_RECORD
 from volstore.setup.machine import Machine, Step, write
-from volstore.setup.services import MARK, Service
+from volstore.setup.services import MARK, Service, Systemd, wait_for
 from volstore.setup.storage import address_towards_servers
 
 _HEADING = "This host's storage for replicated volumes. Change it with `volstore setup node --replicated`."
@@ -52,13 +53,16 @@ def from_options(
     allow_public_address: bool,
     group_names: Sequence[str] | None,
     token: JoinToken | None,
+    reset_on_failure: bool = False,
 ) -> list[ReplicatedStorage]:
     """Raises click.UsageError."""
-    if replicated is None and replicate_on is not None and (machine.etc / _SETTINGS).exists():
+    if replicated is None and (replicate_on is not None or reset_on_failure) and (machine.etc / _SETTINGS).exists():
         replicated = _option_for(load(machine.etc / _SETTINGS))
     if replicated is None:
         if replicate_on is not None or allow_public_address:
             raise click.UsageError("--replicate-on and --allow-public-address need --replicated STORAGE")
+        if reset_on_failure:
+            raise click.UsageError("--reset-on-failure needs --replicated STORAGE")
         return []
     if replicated in (group_names or ()):
         raise click.UsageError(f"--lvm and --replicated can't share the volume group {replicated}: give each its own")
@@ -68,7 +72,11 @@ def from_options(
         address = "" if replicate_on is None else str(ip_address(replicate_on.strip("[]")))
     except ValueError:
         raise click.UsageError(f"--replicate-on: {replicate_on!r} is no IP address, such as 10.0.0.11") from None
-    return [ReplicatedStorage(machine, replicated, address, token, may_be_public=allow_public_address)]
+    return [
+        ReplicatedStorage(
+            machine, replicated, address, token, may_be_public=allow_public_address, resets=reset_on_failure
+        )
+    ]
 
 
 def _in_place_of_lost_address(machine: Machine, token: JoinToken | None) -> str | None:
@@ -134,8 +142,16 @@ class ReplicatedStorage:
     has_only_grown = False
 
     def __init__(
-        self, machine: Machine, storage: str, address: str, token: JoinToken | None, *, may_be_public: bool
+        self,
+        machine: Machine,
+        storage: str,
+        address: str,
+        token: JoinToken | None,
+        *,
+        may_be_public: bool,
+        resets: bool,
     ) -> None:
+        self._resets = resets
         self._machine, self._address, self._token, self._may_be_public = machine, address, token, may_be_public
         self._size = _size_in(storage)
         self._group = pool_file.GROUP if self._size else checked_name(storage)
@@ -154,6 +170,8 @@ class ReplicatedStorage:
         return load(self._settings) if self._settings.exists() else None
 
     def check(self) -> None:
+        if self._resets and (self._machine.directory is not None or not reset.has_own_kernel()):
+            raise Failed("Error: --reset-on-failure acts on the kernel, so it can't work with --dir or in a container")
         present = self._present()
         self._address = self._address or (
             present.address if present else address_towards_servers(self._machine, self._token)
@@ -207,6 +225,8 @@ class ReplicatedStorage:
             complain(f"Warning: this is new storage. Replace each copy that the old storage had, with {_REPLACE}")
         elif not {segments.get(POOL_KEY) for segments in topologies.values()} - {pool, None}:
             echo("Replicated volumes can be made once a second host is set up with --replicated")
+        if self._resets:
+            _start_resetting(self._machine)
         self.has_only_grown = grows and wanted == present
         # An interrupted setup may have left a plugin that has older settings.
         return present is not None and not self.has_only_grown
@@ -239,6 +259,14 @@ class ReplicatedStorage:
                 "earlier file was deleted, reboot this host, and repeat this command"
             )
         return group
+
+
+def _start_resetting(machine: Machine) -> None:
+    services, service = Systemd(machine), Service("volstore-reset", ())
+    services.install()
+    services.start(service)
+    wait_for(services, service, lambda: "" if RESET_RECORD.exists() else "it hasn't read the disk yet")
+    echo("From now on, this host resets itself when its root disk fails or hangs")
 
 
 async def _group_if_any(name: str) -> Group | None:

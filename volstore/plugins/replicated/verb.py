@@ -32,12 +32,18 @@ SETUP = SetupOptions(
             is_flag=True,
             help="Replicate on a public address, although that traffic isn't encrypted.",
         ),
+        click.Option(
+            ["--reset-on-failure"],
+            is_flag=True,
+            help="Reset this whole host when its root disk fails or hangs, so that its replicated volumes fail over. "
+            "On a host that has replicated storage, you can give it alone.",
+        ),
     ],
     help="With --replicated on two or more hosts, each volume has copies on two of them, and fails over without a "
     "fence device. Repeat the command with a larger size to enlarge the file.",
     examples=[
         "volstore setup node --join TOKEN --replicated vg0",
-        "volstore setup node --join TOKEN --replicated 50GiB",
+        "volstore setup node --join TOKEN --replicated 50GiB --reset-on-failure",
     ],
     also_reads=("group_names", "token"),
 )

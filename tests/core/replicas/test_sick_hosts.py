@@ -1,0 +1,86 @@
+"""A holder that can't let go is named by health, and loses its volume by a fence."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests.core.replicas.cluster import DISK, KEY, ask, held, host, refusal, request, sees, shown
+from volstore.core.attachments.commands import FenceNode
+from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.replicas import demand, sick_hosts
+from volstore.core.standbys import problems as services
+from volstore.core.standbys.commands import JoinQueue, MoveVolume
+from volstore.core.store.levels import LEVEL
+from volstore.protocol.replicas import ALONE, DETACHED, RESETS, TAKE_OVER
+
+ADVICE = "switch that host off. If you can't switch it off, run `volstore node fence --force -- a`"
+
+
+def connected(**more):
+    machine = held(**more)
+    for node in "ab":
+        sees(machine, node, connected=True, disk="UpToDate")
+    return machine
+
+
+def fence(machine):
+    machine.done(FenceNode("a", on=True, force=True))
+
+
+def orders(machine, node):
+    return demand.orders_for(machine.state, machine.state.replicas.get(DISK), node)
+
+
+def said(machine):
+    return [(problem.kind, problem.text) for problem in sick_hosts.of_hosts(machine.state)]
+
+
+@pytest.mark.parametrize("level", [12, LEVEL])
+def test_a_fence_wakes_the_standby_and_parts_the_copies(level):
+    machine = connected(level=level)
+    machine.done(SetNodeStatus("a", "down"))
+    before = machine.state.attachments.host("b").work_index
+    assert (orders(machine, "b").wanted, orders(machine, "b").apart) == (True, False)
+    fence(machine)
+    assert orders(machine, "b").apart == (level == LEVEL)
+    if level == LEVEL:
+        assert machine.state.attachments.host("b").work_index > before
+        assert "is fenced" in refusal(machine, request(machine, "a", ALONE))
+        ask(machine, "b", TAKE_OVER)
+        assert (shown(machine), orders(machine, "b").apart) == ("a:unproven b:current*", False)
+    else:
+        ask(machine, "a", ALONE)
+
+
+def test_a_fenced_owner_may_thaw_to_unmount_if_no_host_can_take_over():
+    machine = connected()
+    machine.done(SetNodeStatus("b", "down"))
+    fence(machine)
+    ask(machine, "a", ALONE)
+    assert shown(machine) == "a:current* b:unproven"
+
+
+@pytest.mark.parametrize("fault", [lambda m: m.done(SetNodeStatus("a", "down")), lambda m: ask(m, "a", DETACHED)])
+def test_health_advises_to_switch_a_sick_holder_off_while_it_is_connected(fault):
+    machine = connected()
+    assert said(machine) == []
+    fault(machine)
+    ((kind, text),) = said(machine)
+    assert (kind, text.endswith(ADVICE)) == ("sick-holder", True)
+    sees(machine, "b", connected=False, disk="UpToDate")
+    assert said(machine) == []
+
+
+def test_a_move_that_does_not_finish_has_the_advice_too():
+    machine = connected(standby=False)
+    for node in "ab":
+        machine.done(JoinQueue(*KEY, node, "boot", "run"))
+    machine.done(MoveVolume(*KEY, "b"))
+    (problem,) = services.of_service(machine.state, KEY, machine.state.stamp + 60 * 10**9)
+    assert problem.text.endswith(ADVICE)
+
+
+@pytest.mark.parametrize(("name", "value", "notices"), [("a", "false", 1), ("a", "true", 0), ("c", "false", 0)])
+def test_only_a_host_with_copies_is_told_to_reset_itself(name, value, notices):
+    machine, usual = connected(), host(name)
+    machine.done(replace(usual, node=replace(usual.node, attributes=usual.node.attributes | {RESETS: value})))
+    assert [kind for kind, _ in said(machine)] == ["no-reset-on-failure"] * notices

@@ -1,0 +1,154 @@
+"""A host's root disk fails, and takes the pool file with it. The host `a` has that file, so it is always the victim."""
+
+import time
+from functools import partial
+
+import pytest
+
+from tests.machines.disks import FAULTS
+from tests.machines.lab import at_once
+from tests.machines.replicas import PATH, VOLUME
+
+SETTINGS = "cat /proc/sys/kernel/panic; grep errors= /proc/fs/ext4/vda/options; systemctl show -P RuntimeWatchdogUSec"
+
+
+def with_a_as(replicas, role):
+    """Returns the hosts a and b."""
+    name = "a" if role == "holder" else "b"
+    if replicas.settle()[0].name != name:
+        replicas.hub(f"volstore volume move {VOLUME} {name}")
+        replicas.settle()
+    return replicas.hosts["a"], replicas.hosts["b"]
+
+
+def begin_large_file(replicas, holder):
+    """Returns while the file is being written. Nothing flushes its blocks, so the disks have many in their caches."""
+    file = f"{PATH}/large"
+    replicas.on(holder, f"rm -f {file}; sync -f {PATH}; fstrim {PATH}; touch {file}")
+    writing = f"dd if=/dev/urandom of={file} bs=64k count=500 oflag=direct"
+    replicas.on(holder, f"{writing} &>/dev/null & until [ $(stat -c %s {file}) -gt 2000000 ]; do sleep 0.1; done")
+
+
+def advice(replicas):
+    lines = replicas.until(lambda: "switch that host off" in (said := replicas.problems()) and said, "health advises")
+    return next(line for line in lines.splitlines() if "switch that host off" in line)
+
+
+@pytest.mark.parametrize("role", ["standby", "holder"])
+@pytest.mark.parametrize("fault", FAULTS)
+def test_the_host_resets_itself_and_its_copy_is_compared_whole(replicas, fault, role):
+    a, b = with_a_as(replicas, role)
+    resets = a.resets()
+    begin_large_file(replicas, a if role == "holder" else b)
+    FAULTS[fault](a.root_disk)
+    began = time.monotonic()
+    replicas.until(lambda: a.resets() > resets, "a has ended itself")
+    ended = time.monotonic()
+    replicas.writes(b)
+    print(f"a ended after {ended - began:.0f} s, and b wrote after {time.monotonic() - began:.0f} s")  # noqa: T201
+    a.boot()
+    replicas.compare_copies()
+    assert replicas.whole_resyncs(a) == 1
+
+
+def test_a_standby_without_the_reset_is_compared_whole_too(replicas):
+    a, b = with_a_as(replicas, "standby")
+    replicas.on(a, "systemctl stop volstore-reset")
+    begin_large_file(replicas, b)
+    a.root_disk.switch_off()
+    replicas.goes_on_alone(b)
+    a.boot()
+    replicas.compare_copies()
+    assert replicas.whole_resyncs(a) == 1
+
+
+@pytest.mark.parametrize("fault", ["dies", "hangs"])
+def test_without_the_reset_health_advises_and_a_fence_frees_the_volume(replicas, fault):
+    a, b = with_a_as(replicas, "holder")
+    replicas.on(a, "systemctl stop volstore-reset")
+    resets = a.resets()
+    FAULTS[fault](a.root_disk)
+    fence = advice(replicas).split("`")[1]
+    assert replicas.drbd(b).connection == "Connected"
+    replicas.hub(fence)
+    replicas.serves(b)
+    assert a.resets() == resets
+    a.boot()
+    replicas.until(lambda: not replicas.cluster.run("volstore node fence --off a").returncode, "the fence ends")
+    replicas.compare_copies()
+
+
+def test_both_hosts_lose_power_and_the_volume_returns_by_itself(replicas):
+    hosts = replicas.settle()
+    begin_large_file(replicas, hosts[0])
+    for host in hosts:
+        host.power_cut()
+    at_once(*(host.boot for host in hosts))
+    replicas.compare_copies()
+    assert [replicas.whole_resyncs(host) for host in hosts] == [1, 1]
+
+
+def test_a_restart_of_the_node_agent_and_an_orderly_reboot_copy_only_what_was_missed(replicas):
+    holder, _ = hosts = replicas.settle()
+    before = [replicas.whole_resyncs(host) for host in hosts]
+    at_once(*(partial(replicas.on, host, "systemctl restart volstore-node") for host in hosts))
+    assert replicas.settle() == hosts
+    assert [replicas.whole_resyncs(host) for host in hosts] == before
+    for _ in range(2):  # The holder is the standby at its second reboot.
+        holder.reboot()
+        replicas.compare_copies()
+        assert replicas.whole_resyncs(holder) == 0
+
+
+def test_a_host_that_is_busy_full_frozen_or_paused_is_not_reset(replicas):
+    a, _ = with_a_as(replicas, "standby")
+    before = a.boots, a.resets(), replicas.on(a, "systemctl show -P MainPID volstore-reset")
+    filling = "for size in 1G 64M 4M 64k; do while fallocate -l $size /filler/$((++n)); do :; done; done"
+    writing = "while :; do dd if=/dev/zero of=/filler/busy bs=1M count=200 conv=notrunc,fsync; done"
+    replicas.on(a, f"mkdir /filler; fallocate -l 200M /filler/busy; {filling}")
+    try:
+        replicas.on(a, f"for n in 1 2 3 4; do timeout 70 sh -c '{writing}' & timeout 70 yes >/dev/null & done; wait")
+    finally:
+        replicas.on(a, "rm -r /filler")
+    replicas.on(a, "fsfreeze -f /; sleep 70; fsfreeze -u /")
+    with a.stalled():  # Unlike `pause`, this lets the guest's clocks run on.
+        time.sleep(70)
+    replicas.compare_copies()
+    assert (a.boots, a.resets(), replicas.on(a, "systemctl show -P MainPID volstore-reset")) == before
+
+
+def test_the_watchdog_resets_a_host_whose_systemd_hangs(replicas):
+    a, _ = replicas.settle()
+    boots = a.boots
+    a.run("sync; strace -o /dev/null -p 1 & sleep 3; kill -STOP $!; kill -CHLD 1")
+    a.wait_for_boot(boots, timeout=400)
+    replicas.compare_copies()
+
+
+def test_the_notice_has_a_cure_and_stopping_the_unit_undoes_all(replicas):
+    a, _ = hosts = with_a_as(replicas, "holder")
+    run, protected = replicas.writes(a), ["10", "errors=panic", "2min"]
+    assert replicas.on(a, SETTINGS).split() == protected
+    replicas.on(a, "systemctl disable --now volstore-reset")
+    assert replicas.on(a, SETTINGS).split() == ["0", "errors=continue", "0"]
+
+    def notices():
+        details = replicas.cluster.api("GET", "/v1/operator/health")["Details"]
+        return [one for one in details if one["Kind"] == "no-reset-on-failure"]
+
+    (notice,) = replicas.until(notices, "health has the notice")
+    replicas.on(a, notice["Cure"].split("`")[1])
+    replicas.until(lambda: not notices(), "the notice has ended")
+    assert (replicas.on(a, SETTINGS).split(), replicas.settle(), replicas.writes(a)) == (protected, hosts, run)
+
+
+def test_a_holder_whose_root_disk_is_dead_for_good_is_replaced(replicas):
+    """This comes last, because the volume stays on b and c."""
+    c = replicas.host("c")
+    a, b = with_a_as(replicas, "holder")
+    a.root_disk.switch_off()
+    replicas.serves(b)
+    a.power_cut()
+    replicas.hub(f"volstore volume copy replace {VOLUME} a c")
+    replicas.start_writer(c)
+    replicas.compare_copies()

@@ -1,0 +1,71 @@
+"""The problems of hosts whose kernels may outlive their disks or their programs.
+
+DRBD stays connected on such a host, so no standby takes its volumes over until the host is off or fenced.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from volstore.common.text import command_line
+from volstore.core.nodes.rows import reported
+from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare
+from volstore.core.replicas import access
+from volstore.core.replicas.rows import ReplicatedDisk
+from volstore.core.state import State
+from volstore.core.wording import host_name, node_argument
+from volstore.protocol.replicas import CURRENT, RESETS
+
+SICK_HOLDER = declare("sick-holder", PROBLEM, "A host that doesn't work keeps replicated volumes.", IN_TEXT)
+NO_RESET = declare(
+    "no-reset-on-failure",
+    NOTICE,
+    "A host with copies would keep its volumes if its root disk failed.",
+    "Run `volstore setup node --reset-on-failure` on that host.",
+)
+
+
+def of_hosts(state: State) -> Iterator[Problem]:
+    for node_id in sorted(state.replicas.node_ids()):
+        if (node := state.node(node_id)) is None:
+            continue
+        host = host_name(state, node_id)
+        if reported(node).attributes.get(RESETS) == "false":
+            text = f"node {host} doesn't reset itself when its root disk fails, so its services wouldn't fail over then"
+            yield Problem(NO_RESET, text, node_id)
+        if why := next(filter(None, (_why_sick(state, row, node_id) for row in _kept_by(state, node_id))), ""):
+            text = f"node {host} has a replicated volume that no other host can take over, although {why}"
+            yield Problem(SICK_HOLDER, text + switching_off(state, node_id), node_id)
+
+
+def switching_off(state: State, node_id: str) -> str:
+    """Return the sentences that say how to take the replicated volumes from a host, or "" if it keeps none. A fence of
+    a running host is safe only for replicated volumes."""
+    if not _kept_by(state, node_id):
+        return ""
+    text = f". If {host_name(state, node_id)} doesn't respond, or its root disk has failed, switch that host off"
+    if any(state.replicas.get((row.plugin_id, row.external_id)) is None for row in state.attachments.on_node(node_id)):
+        return text
+    fence = command_line("node fence --force", node_argument(state, node_id))
+    return f"{text}. If you can't switch it off, run `{fence}`"
+
+
+def _kept_by(state: State, node_id: str) -> list[ReplicatedDisk]:
+    """The disks of which the node is the owner, while their other copies are connected and could serve."""
+    host = state.attachments.host(node_id)
+
+    def is_kept(row: ReplicatedDisk) -> bool:
+        own, other = row.pair.sides(node_id)
+        seen = state.replicas.seen(other)
+        return (
+            row.pair.owner == own.id and seen is not None and seen.connected and not access.weakness(state, row, other)
+        )
+
+    return [] if host is None or host.fenced else list(filter(is_kept, state.replicas.on_node(node_id)))
+
+
+def _why_sick(state: State, row: ReplicatedDisk, node_id: str) -> str:
+    own, _ = row.pair.sides(node_id)
+    if access.is_gone(state, node_id) or state.failover.agent_fails(node_id):
+        return "its node agent doesn't work"
+    return "its copy there doesn't work" if own.state != CURRENT or access.fault_of(state, own) else ""
