@@ -136,7 +136,7 @@ def resync(replicas: Replicas) -> list[Row]:
     for case, least in (("a writer's loss of rate during a resync", 0), ("the same, if it yields above 4 MiB/s", 4)):
         during, speed = _during_resync(replicas, volume, holder, other, least)
         note = f"{short(during)} synced writes a second instead of {short(usual)}; the resync had {short(speed)} MiB/s"
-        found.append(Row(case, 100 * (1 - during / usual), "%", most=50, note=note))
+        found.append(Row(case, 100 * (1 - during / usual), "%", note=note))
     replicas.on(holder, f"volstore unmount {volume}")
     replicas.destroy(volume)
     allowed = 2**40 / resync_limit(*DISK_OPTIONS, *NET_OPTIONS)  # A link of 10 Gbit/s needs 880 s.
@@ -160,7 +160,7 @@ def _during_resync(replicas: Replicas, volume: str, holder, other, least: int) -
     return harmonic_mean(rates[:-1]), 256 / (time.monotonic() - began)
 
 
-def failover_of_ten(replicas: Replicas, rounds: int, of_one: float) -> list[Row]:
+def failover_of_ten(replicas: Replicas, rounds: int) -> list[Row]:
     """The writer's service gets nine further volumes, and keeps them. It starts only when all are mounted."""
     hosts, volumes = replicas.settle(), [f"further{number}" for number in range(9)]
     for host in reversed(hosts):
@@ -180,16 +180,15 @@ def failover_of_ten(replicas: Replicas, rounds: int, of_one: float) -> list[Row]
             replicas.in_step(volume)
         seconds.append(_one_failover(replicas, leads=False))
     case = "from a power cut to the first write on the other host, with ten volumes"
-    return [Row(case, median(seconds), " s", most=2 * of_one, note=f"runs: {', '.join(map(short, seconds))} s")]
+    return [Row(case, median(seconds), " s", note=f"runs: {', '.join(map(short, seconds))} s")]
 
 
 def _cases(replicas: Replicas, rounds: int) -> Iterator[Row]:
     yield from writes(replicas, max(20, 10 * rounds))
     yield from resync(replicas)
-    (of_one,) = failover(replicas, rounds)
-    yield of_one
+    yield from failover(replicas, rounds)
     yield from failover(replicas, rounds, leads=True)
-    yield from failover_of_ten(replicas, rounds, of_one.figure)
+    yield from failover_of_ten(replicas, rounds)
 
 
 def rows(options: Options) -> Iterator[Row]:

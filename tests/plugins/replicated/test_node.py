@@ -2,6 +2,8 @@
 
 import asyncio
 import os
+import shutil
+import subprocess
 import threading
 from contextlib import nullcontext
 from types import SimpleNamespace
@@ -12,7 +14,7 @@ import pytest
 from tests.plugins.lvm.host import mounted
 from tests.plugins.replicated.model import MIB, VOLUME
 from volstore.csi.serving import Refusal
-from volstore.plugins.lvm import devices
+from volstore.plugins.lvm import devices, file_systems
 from volstore.plugins.replicated import node
 from volstore.protocol.replica_notes import BLANK, CLOSED, SERVING
 
@@ -31,7 +33,10 @@ def published(host, tmp_path, monkeypatch):
     monkeypatch.setattr(devices, "mounts_of", lambda device: [mount])
 
 
-async def test_a_stage_waits_through_the_format_and_needs_no_local_disk(host, call):
+@pytest.mark.parametrize(("size", "growing"), [(8 * MIB, []), (12 * MIB, ["resize2fs"])])
+async def test_a_stage_waits_through_the_format_and_needs_no_local_disk(host, call, monkeypatch, size, growing):
+    monkeypatch.setattr(file_systems, "size_on", lambda device, content: 8 * MIB)
+    monkeypatch.setattr(devices, "size_of", lambda device: size)
     host.is_away = True
     staging = asyncio.create_task(call("NodeStageVolume"))
     host.note(BLANK)
@@ -39,7 +44,18 @@ async def test_a_stage_waits_through_the_format_and_needs_no_local_disk(host, ca
     assert not staging.done()
     host.note()
     await staging
-    assert host.ran == ["mkfs.ext4", "e2fsck", "mount", "resize2fs"]
+    assert host.ran == ["mkfs.ext4", "e2fsck", "mount", *growing]
+
+
+@pytest.mark.parametrize(("content", "size"), [("ext4", 12 * MIB), ("xfs", 304 * MIB)])
+def test_the_size_of_a_file_system_comes_from_its_superblock(tmp_path, content, size):
+    if (program := shutil.which(f"mkfs.{content}", path="/usr/sbin:/sbin")) is None:
+        pytest.skip(f"mkfs.{content} isn't installed")
+    (file := tmp_path / "disk").touch()
+    os.truncate(file, size)
+    subprocess.run([program, "-q", file], check=True)
+    os.truncate(file, 2 * size)
+    assert file_systems.size_on(file, content) == size
 
 
 @pytest.mark.parametrize("name", ["NodeStageVolume", "NodePublishVolume"])

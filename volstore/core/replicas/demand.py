@@ -12,6 +12,7 @@ from volstore.core.failover.rules import is_automatic
 from volstore.core.lifecycle.disks import lives
 from volstore.core.replicas import access, doubt, room
 from volstore.core.replicas.rows import ReplicatedDisk
+from volstore.core.standbys.queue import holder_of
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
@@ -37,6 +38,8 @@ def is_wanted(state: State, row: ReplicatedDisk, node_id: str) -> bool:
         return True  # Only a promotion makes DRBD record that the copies have parted.
     if other.state == CURRENT and not gone:
         return False  # Either host can serve, so the claims and the queue of standbys choose as for any volume.
+    if row.pair.owner == copy.id and state.has(levels.FURTHER_VOLUMES_STAY) and _holds_service(state, row, node_id):
+        return True
     held = None if is_fenced(state, other.node_id) else theirs
     awaited = [volume for volume in _names(state, row, held) if wants_volume(state, volume, holder=other.node_id)]
     if held is not None:
@@ -44,6 +47,12 @@ def is_wanted(state: State, row: ReplicatedDisk, node_id: str) -> bool:
     # An unused copy also goes on alone once its peer is gone or has no disk. Otherwise it would wait for that peer
     # after its next boot, and the lost copy couldn't be replaced.
     return bool(awaited) or (other.state != BEHIND and bool(access.absence(state, other)))
+
+
+def _holds_service(state: State, row: ReplicatedDisk, node_id: str) -> bool:
+    """A standby stops waiting when it has claimed its service's first volume, and claims the others one by one."""
+    holders = (holder_of(state, state.standbys.queue_of((one.namespace, one.id))) for one in _names(state, row, None))
+    return any(holder is not None and holder.node_id == node_id for holder in holders)
 
 
 def must_leave(state: State, row: ReplicatedDisk, node_id: str) -> bool:

@@ -191,6 +191,8 @@ UPDATED_HOLDERS_RETURN = 13
 """A holder that has replaced an image, and has given its volumes up in order, isn't lost merely because it is down."""
 FENCES_PART_COPIES = 13
 """The copy of a fenced owner is cut off and taken over, even while its DRBD is still connected."""
+FURTHER_VOLUMES_STAY = 13
+"""A host that has taken a service's replicated volumes over stays their owner until it has claimed them all."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import struct
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -90,6 +91,17 @@ async def mount(device: Path, content: str, point: Path, capability: Capability,
     # A clone has its source's UUID, for which XFS would refuse the second mount.
     flags = [*capability.flags, "ro" if capability.read_only else "rw", *(["nouuid"] if content == XFS else [])]
     await programs.run("mount", "-t", content, "-o", ",".join(flags), str(device), str(point), lock=lock)
+
+
+def size_on(device: Path, content: str) -> int:
+    """Return the file system's bytes by its superblock. Raises OSError, and may hang with the device."""
+    with device.open("rb") as opened:
+        start = opened.read(2048)
+    if content == XFS:
+        block_size, blocks = struct.unpack_from(">IQ", start, 4)
+        return int(block_size * blocks)
+    low, shift, high = (int.from_bytes(start[1024 + at : 1028 + at], "little") for at in (0x4, 0x18, 0x150))
+    return (high << 32 | low) * 1024 << shift
 
 
 async def grow(device: Path, content: str, point: str, lock: int) -> None:

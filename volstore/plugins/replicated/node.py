@@ -100,7 +100,8 @@ class Node(DeviceNode):
             if points or mountinfo.read().at(str(staging)):
                 raise Refusal("FAILED_PRECONDITION", f"{name} is mounted elsewhere, or something else is at {staging}")
             await file_systems.mount(note.device, note.content, staging, capability, lock)
-        if not capability.read_only:  # The device may have grown while no host had it mounted.
+        # The device may have grown while no host had it mounted.
+        if not capability.read_only and await threads.shared(_has_room, note.device, note.content):
             try:
                 await file_systems.grow(note.device, note.content, str(staging), lock)
             except Refusal as refusal:  # A smaller volume is better than none.
@@ -134,6 +135,10 @@ class Node(DeviceNode):
 
         await _until_passes(check_size)
         return {"capacity_bytes": await self._locks.on_device(name, expand)}
+
+
+def _has_room(device: Path, content: str) -> bool:
+    return file_systems.size_on(device, content) < devices.size_of(device)
 
 
 async def _until_passes(check: Callable[[], object]) -> None:
