@@ -4,6 +4,7 @@ import shutil
 
 import pytest
 
+from tests.machines import disks
 from tests.machines.clock import FAKETIME
 from tests.machines.cluster import Cluster
 from tests.machines.lab import Lab, at_once
@@ -15,6 +16,10 @@ FAULTS = {
     "pause": (lambda host: host.pause(True), lambda host: host.pause(False)),
     "cable": (lambda host: host.link(up=False), lambda host: host.link(up=True)),
     "disk": (lambda host: host.pool.fail(), lambda host: host.pool.restore()),
+    **{
+        f"root disk {name}": (lambda host, fault=fault: fault(host.root_disk), lambda host: host.boot())
+        for name, fault in disks.FAULTS.items()
+    },
 }
 CASES = [(role, fault) for role in ("holder", "standby") for fault in FAULTS]
 CASES += [("third", fault) for fault in ("power", "pause", "cable")]

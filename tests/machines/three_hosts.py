@@ -75,6 +75,15 @@ def pack_database(lab, shared_disk):
     lab.in_hub(f"{shlex.join(lab.debian)} {_AS_POSTGRES} sh -ec {shlex.quote(_NEW_DATABASE)} 1<>{shared_disk}")
 
 
+def rows_in(lab, data, log):
+    """Starts PostgreSQL in the hub, on copies of these folders of data and of its log. Returns the table's rows."""
+    debian, place = shlex.join(lab.debian), "/var/tmp/restored"
+    copying = f"rm -rf {place}; cp -a {data} {place}; cd {place}; rm -rf pg_wal postmaster.pid; cp -a {log} pg_wal"
+    lab.in_hub(f"{debian} sh -ec '{copying}; chown -R postgres .; chmod 700 .'")
+    asking = f"{debian} {_AS_POSTGRES} {POSTGRESQL}/postgres --single -D {place} postgres"
+    return set(re.findall(r'number = "(\d+)"', lab.in_hub(asking, input="select number from rows\n")))
+
+
 class ThreeHosts:
     """`cluster` must be new. Only its guests are used."""
 

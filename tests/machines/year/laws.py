@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.machines.replicas import late_files
+from tests.machines.three_hosts import rows_in
 from tests.machines.year import cures
 from tests.machines.year.beginning import SERVICES
 
@@ -108,14 +109,34 @@ def backups_restore(site):
     for backup in backups:
         if backup["State"] == "good" and backup["VolumeID"] in _FILES:
             with tempfile.TemporaryDirectory(dir=site.lab.work) as folder, under(RESTORES):
-                restic = ["restic", "-r", site.backups / backup["Folder"], "-p", site.password, "--no-lock"]
-                restoring = [*restic, "restore", backup["ID"], "--no-cache", "--verify", "--target", folder]
-                done = subprocess.run(restoring, capture_output=True, text=True, timeout=1200)
-                assert done.returncode == 0, f"{backup['Name']}: {done.stderr}"
+                _restore(site, backup, folder)
                 stored = {file.name: file.read_bytes().count(b"\n") for file in Path(folder).glob("*.append")}
                 assert any(Path(folder).glob(_FILES[backup["VolumeID"]])), f"{backup['Name']} lacks its files"
                 if backup["VolumeID"] == "ledger":
                     has_its_records(site, backup, stored)
+
+
+def _restore(site, backup, folder):
+    restic = ["restic", "-r", site.backups / backup["Folder"], "-p", site.password, "--no-lock"]
+    restoring = [*restic, "restore", backup["ID"], "--no-cache", "--verify", "--target", folder]
+    done = subprocess.run(restoring, capture_output=True, text=True, timeout=1200)
+    assert done.returncode == 0, f"{backup['Name']}: {done.stderr}"
+
+
+def database_starts_from_backup(site):
+    """Each volume is saved at a moment of its own, so the database is stopped for the backups of its two volumes."""
+    committed = site.database.committed()
+    site.insist("volstore service stop pg")
+    for volume in SERVICES["pg"]:
+        site.insist(f"volstore volume backup create {volume}")
+    site.insist("volstore service start pg")
+    backups = sorted(site.api("GET", "/v1/volumes/backups"), key=lambda backup: backup["Time"])
+    newest = {backup["VolumeID"]: backup for backup in backups}
+    with tempfile.TemporaryDirectory(dir=site.lab.work) as folder, under(RESTORES):
+        for volume in SERVICES["pg"]:
+            _restore(site, newest[volume], Path(folder, volume))
+        lost = committed - rows_in(site.lab, Path(folder, "pg"), Path(folder, "wal/pg_wal"))
+        assert not lost, f"The restored database lacks {len(lost)} commits."
 
 
 def has_its_records(site, backup, stored):

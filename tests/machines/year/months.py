@@ -26,6 +26,7 @@ _GRAVE_OPENINGS = [
 """These have cost data in a release, so they come first."""
 _OPENINGS = [
     *[openings.pulled_plug] * 2,
+    *openings.OF_ROOT_DISKS,
     openings.failed_disk,
     openings.full_pool,
     openings.full_root_disk,
@@ -68,6 +69,7 @@ class Months:
         upgrades = [(upkeep.upgrade, host, self._fork()) for host in hosts]
         self._side_by_side(upgrades, self._line(_deck(self._random, _OF_LINKS), 10))
         self._side_by_side(*([(upkeep.new_units, host, self._fork())] for host in hosts))
+        at_once(*(partial(host.sh, "volstore setup node --reset-on-failure") for host in hosts))
         site.insist(f"volstore volume backup setup {TARGET} --new --password-file {site.password}")
         site.insist("volstore volume backup create ledger")
         self.check()
@@ -109,6 +111,8 @@ class Months:
                 self._follow(self._line(iter([event]), 1))
                 assert self.happened[event.__name__], f"{event.__name__} fails in a clean cluster"
                 self.check()
+        laws.database_starts_from_backup(self._site)
+        self.check()
         openings.pulled_plug(self._site, "pg", self._fork())
         self.happened[openings.pulled_plug.__name__] += 1
 

@@ -8,6 +8,7 @@ the host and the function that ends its fault, because that end overlaps with th
 import mmap
 import shutil
 
+from tests.machines.disks import FAULTS
 from tests.machines.replicas import LVM
 from tests.machines.year import laws
 from tests.machines.year.beginning import SERVICES
@@ -62,6 +63,27 @@ def failed_disk(site, service, random):
     _without(site, host, host.pool.fail)
     _is_named(site, f"the copy on {host.name} is away")
     return host, host.pool.restore
+
+
+def _of_root_disk(fault, role):
+    """The host must end by itself. It can't boot from such a disk, so it then stays off until its fault ends."""
+
+    def opening(site, service, random):
+        def fail():
+            resets = host.resets()
+            FAULTS[fault](host.root_disk)
+            with laws.under(laws.RETURNS):
+                site.tools.until(lambda: host.resets() > resets, f"{host.name} has reset itself")
+            host.power_cut()
+
+        host = site.roles(service)[role == "standby"]
+        return _without(site, host, fail)
+
+    opening.__name__ = f"root_disk_of_{role}_{fault}".replace(" ", "_").replace("-", "_")
+    return opening
+
+
+OF_ROOT_DISKS = [_of_root_disk(fault, role) for fault in FAULTS for role in ("holder", "standby")]
 
 
 def full_pool(site, service, random):
