@@ -75,10 +75,12 @@ async def test_an_old_disk_is_reported_and_then_reset_before_it_is_attached(tmp_
     assert await deeds(host, 5 if repair else 3) == ["ProvideCopy", "read mark", *repair, "ask detached"]
 
 
-@pytest.mark.parametrize(("seen", "last"), [(replace(FROZEN, users=True), "kill"), (scripted.SOURCE, "down")])
+@pytest.mark.parametrize(
+    ("seen", "last"), [(replace(FROZEN, users=True), ["kill"]), (scripted.SOURCE, ["flush", "down"])]
+)
 async def test_a_running_copy_that_went_back_stops_and_asks_for_nothing(tmp_path, seen, last):
     done = await deeds(marked(tmp_path, orders(owner="own"), seen, on_disk=6), 2)
-    assert (done[0], len(done), done[-1]) == ("read mark", 3, last)
+    assert (done[0], done[2:]) == ("read mark", last)
 
 
 async def test_a_primary_bars_its_connection_and_connects_anew_once_it_may_go_on_alone(tmp_path):
