@@ -313,7 +313,7 @@ class Survey:
             is_lasting = self._is_single or now - self._found_at < 2 * LOOK_SECONDS
             news.mounts = {at: self._sources[at[1:]] for at in places if is_lasting and not news.verdict.misplaced}
         self._expected = [id for id in self._expected if id in lacking or not (is_plain or id in places.values())]
-        if self._expected and not is_late:
+        if self._expected and (news.unfit or not is_late):
             news.used = {}  # The servers must go on comparing with the last holder that had the volumes.
             if lost := lacking.intersection(self._expected):
                 self._give_up(min(lost))
