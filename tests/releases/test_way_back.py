@@ -28,23 +28,39 @@ def script(site, text, **more):
     return site.script(SERVICE + text, SOCKET=site.node.socket, **more)
 
 
-def test_the_recipe_of_the_manual_brings_the_deleted_data_back(site):
-    manual = (trees.HERE / "docs/volumes.md").read_text()
-    recipe = re.search(r"### I deleted it.*?```sh\n(.*?)```", manual, re.DOTALL)[1]
+def deleted_and_used_again(site, volume):
+    """Return the deleted disk's row in the bin."""
     script(
         site,
-        """
-        service db1 'head -c 3000000 /dev/urandom > data/rows'
-        volstore volume delete db1
-        service db1 'test ! -e data/rows'
+        f"""
+        service {volume} 'head -c 3000000 /dev/urandom > data/rows'
+        volstore volume delete {volume}
+        service {volume} 'test ! -e data/rows'
         """,
     )
 
     def measured():
-        return [row for row in site.ask("GET", "/v1/volumes/kept?volume_id=db1") if (row["UsedBytes"] or 0) >= 3000000]
+        kept = site.ask("GET", f"/v1/volumes/kept?volume_id={volume}")
+        return [row for row in kept if (row["UsedBytes"] or 0) >= 3000000]
 
     (old,) = until(measured, "the disk in the bin is measured", 180)
-    shown = script(site, f"{recipe}service db1 'test -s data/rows'", OLD_DISK=old["ExternalID"])
+    return old
+
+
+def test_the_recipe_of_the_manual_brings_the_deleted_data_back(site):
+    manual = (trees.HERE / "docs/volumes.md").read_text()
+    recipe = re.search(r"### I deleted it.*?```sh\n(.*?)```", manual, re.DOTALL)[1].replace("db1", "db3")
+    old = deleted_and_used_again(site, "db3")
+    shown = script(site, f"{recipe}service db3 'test -s data/rows'", OLD_DISK=old["ExternalID"])
+    (new,) = site.ask("GET", "/v1/volumes/kept?volume_id=db3")
+    assert f"--from-bin={new['ExternalID']}" in shown
+
+
+def test_the_recipe_of_release_0_5_does_so_too(site):
+    recipe = "volstore volume deregister db1\nvolstore volume bin list db1\n"
+    recipe += 'volstore volume restore db1 --disk "$OLD_DISK"'
+    old = deleted_and_used_again(site, "db1")
+    shown = script(site, f"{recipe}\nservice db1 'test -s data/rows'", OLD_DISK=old["ExternalID"])
     assert re.search(rf"{old['ExternalID']} +2\.9 MiB +deleted .* UTC\s+db1 .* deregistered .* never", shown), shown
     script(site, "volstore volume bin empty --kept db1; service db1 'test -s data/rows'", answers="y")
     assert site.ask("GET", "/v1/volumes/kept?volume_id=db1") == []

@@ -41,7 +41,7 @@ def test_a_backup_is_shown_and_restored(page: Page, host: Host) -> None:
     expect(page.locator("main")).to_contain_text("Being created")
     host.answer()
     host.answer()
-    expect(card(page, "History")).to_contain_text("from a backup")
+    expect(card(page, "History")).to_contain_text("created from backup db/")
     page.goto("#/backups")
     expect(page.get_by_role("row", name="db/")).to_be_visible()
 
