@@ -176,5 +176,5 @@ def _invite(client: SyncClient, hosts: list[_Host]) -> None:
         line = f"volstore setup {role} --join {tokens[role]} --name {shlex.quote(host.name)}"
         echo(f"\nOn the fresh host {host.name}, within {TTLS[role]}:\n  {line}")
     if any(host.node_id for host in hosts):
-        echo("\nAdd the option for storage that the lost host had, such as --replicated 50GiB.")
+        echo("\nAdd the options for storage that the lost host had, such as --replicated 50GiB --reset-on-failure.")
     echo("Afterwards, `volstore status` names each further step.")
