@@ -14,10 +14,13 @@ from pathlib import Path
 import pytest
 
 from tests.machines import image, program
+from tests.machines.clock import FAKETIME
 from tests.machines.cluster import Cluster
 from tests.machines.lab import Lab
 from tests.machines.progress import Progress
 from tests.machines.replicas import Replicas, with_writer
+from tests.machines.three_hosts import ThreeHosts
+from tests.machines.year.beginning import SLOWDOWN
 
 
 @pytest.fixture(scope="session")
@@ -57,6 +60,20 @@ def replicas(replicas_as_left):
     """A replicated volume with a writer and a standby, and without the faults that a failed scenario has left."""
     replicas_as_left.heal()
     return replicas_as_left
+
+
+@pytest.fixture(scope="module")
+def three(guest_image):
+    """The README's cluster with its database. Three emulated servers need slow clocks. A kernel measures its clock's
+    speed at its boot, so prepared guests would keep the real speed."""
+    assert FAKETIME.exists(), "the package libfaketime isn't installed"
+    with Lab(guest_image, slowdown=SLOWDOWN) as lab:
+        three = ThreeHosts(Cluster(lab, new_guests=True))
+        three.boot()
+        three.make_cluster()
+        three.take_over_database()
+        three.run_service()
+        yield three
 
 
 def pytest_addoption(parser):

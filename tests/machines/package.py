@@ -34,6 +34,13 @@ def of_release(commit, version):
     return cached(f"package-{commit}", version, fill) / "volstore.deb"
 
 
+def copy(guest, file, to):
+    """The file reaches the guest on a shared disk."""
+    with guest.shared_disks[1].open("r+b") as disk:
+        size = disk.write(file.read_bytes())
+    guest.sh(f"dd if=/dev/disk/by-id/virtio-shared1 bs=1M iflag=direct | head -c {size} >{to}")
+
+
 def _build(tree, version, folder):
     root = folder / "root"
     home = root / "opt/volstore"

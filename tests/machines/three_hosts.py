@@ -15,6 +15,7 @@ from functools import partial
 
 from tests.hosts.host import CHECKOUT
 from tests.hosts.root import POSTGRESQL
+from tests.machines import program
 from tests.machines.lab import HUB, at_once
 from tests.machines.replicas import Replicas
 
@@ -22,10 +23,12 @@ README = (CHECKOUT / "README.md").read_text().split("\n## A real cluster\n")[1].
 STEPS = re.split(r"^\*\*\d\. ", README, flags=re.M)
 _PULLED = re.search(r" (postgres:\S+)", README)[1]
 ADDRESS = "10.0.0.50"
-_PLACES = {"each host": ["abc"], "a": ["a"], "c": ["c"], "a, then on b": ["a", "b"], "b, then on c": ["b", "c"]}
 PATIENT_SERVER = "[Service]\nEnvironment=VOLSTORE_RAFT_MULTIPLIER=5\n"
 """With shorter time-outs, emulated servers elect one leader after another."""
+_SERVER_SETTINGS = "/etc/systemd/system/volstore.service.d/lab.conf"
 SHARED_DISK = "/dev/disk/by-id/virtio-shared0"
+_LOAD_IMAGES = f"systemctl start docker; dd if={SHARED_DISK} bs=1M count=8 iflag=direct status=none | docker load"
+_RESTIC = "ln -s /opt/restic/restic /usr/local/bin/"
 _NTFY = f"""import http.server
 class Topic(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
@@ -63,11 +66,16 @@ _CLIENT = """while sleep 1; do
 done 2>/dev/null >>{noted}"""
 
 
+def turns_of(place):
+    """For the words behind `# on`. A turn has the names of the hosts that run a command side by side."""
+    return ["abc"] if place == "each host" else place.split(", then on ")
+
+
 def commands_of(step):
-    """Each command of a step, with its turns. A turn has the names of the hosts that run the command side by side."""
+    """Each command of a step, with its turns."""
     found = re.findall(r"^(.*?) +# on (.*)$", STEPS[step].replace("\\\n", ""), re.M)
     assert found, f"step {step} of the README has no commands"
-    return [(command, _PLACES[place]) for command, place in found]
+    return [(command, turns_of(place)) for command, place in found]
 
 
 def pack_database(lab, shared_disk):
@@ -91,7 +99,8 @@ class ThreeHosts:
         self.cluster, self.lab = cluster, cluster.lab
         self.tools = Replicas(cluster)
         self.hosts, self.on, self.until = self.tools.hosts, self.tools.on, self.tools.until
-        self._words = {
+        self.printed = []
+        self.words = {
             "10GiB": "256MiB",
             _PULLED: IMAGE,
             "pg_isready": f"{POSTGRESQL}/pg_isready -U postgres",
@@ -100,7 +109,7 @@ class ThreeHosts:
             "https://ntfy.sh": f"http://{HUB}:8001",
             " --watch": "",
         }
-        self._noted = self.lab.work / "committed"
+        self._noted, self._given_up = self.lab.work / "committed", set()
         connection = f"'host={ADDRESS} connect_timeout={5 * self.lab.clock.slowdown} user=postgres'"
         self._psql = f"{shlex.join(self.lab.debian)} {POSTGRESQL}/psql -qAt -v ON_ERROR_STOP=1 {connection}"
 
@@ -109,36 +118,66 @@ class ThreeHosts:
         for command, turns in commands_of(step)[part]:
             for names in turns:
                 printed = "".join(at_once(*(partial(self.type, name, command) for name in names)))
-                for role, token in re.findall(r"setup (server|node) --join (\S+)", printed):
-                    self._words.setdefault(f"{role.upper()}_TOKEN", token)
         return printed
 
     def type(self, name, command):
-        for word, ours in {**self._words, "50GiB": self.hosts[name].pool.option}.items():
+        """Like an owner, this keeps the token and the password that a command prints."""
+        for word, ours in {**self.words, "50GiB": self.hosts[name].pool.option}.items():
             command = command.replace(word, ours)
         with self.tools.explaining():
-            return self.hosts[name].sh(command, timeout=400 * self.lab.clock.slowdown)
+            printed = self.hosts[name].sh(f"cd /root; {command}", timeout=400 * self.lab.clock.slowdown)
+        if "--join" not in command and (token := re.search(r"setup server --join (\S+)", printed)):
+            self.words["SERVER_TOKEN"] = token[1]
+        self.printed.append(printed)
+        return printed
 
     def boot(self):
         def boot_one(name):
             self.hosts[name] = self.tools.guest(name)
-            self.hosts[name].write("/etc/systemd/system/volstore.service.d/lab.conf", PATIENT_SERVER)
+            self.hosts[name].write(_SERVER_SETTINGS, PATIENT_SERVER)
 
         self.cluster.kill_server()
         pack_database(self.lab, self.cluster.shared_disks[0])
         at_once(*(partial(boot_one, name) for name in "abc"))
 
+    def lose(self, names):
+        """The hosts are off, and their disks are empty."""
+        for host in (self.hosts[name] for name in names):
+            host.power_cut()
+            host.root_disk.erase()
+            host.own_disk.erase()
+
+    def bring_fresh(self, names):
+        """Hosts after the README's step 1, with the service's own file and images."""
+
+        def bring(host):
+            host.boot()
+            self.on(host, f"{program.INSTALL}\n{_RESTIC}")
+            host.write(_SERVER_SETTINGS, PATIENT_SERVER)
+            host.pool.make()
+            if host.name != "c":
+                self.on(host, f"{commands_of(3)[0][0]}; {_LOAD_IMAGES}")
+
+        at_once(*(partial(bring, self.hosts[name]) for name in names))
+
     def make_cluster(self):
         self.follow(2)
+        self.learn_token()
+
+    def learn_token(self):
         for file in ("ca.pem", "admin-token"):
-            (self.lab.work / file).write_text(self.on(self.hosts["a"], f"cat /etc/volstore/{file}"))
+            (self.lab.work / file).write_text(self.on(self.hosts["c"], f"cat /etc/volstore/{file}"))
 
     def take_over_database(self):
+        self.on(self.hosts["a"], f"volstore mount pg /mnt/pg; tar -xf {SHARED_DISK} -C /mnt/pg; volstore unmount pg")
+        self.publish_image("pg")
+
+    def publish_image(self, name):
+        """The shared disk stands in for the place from which hosts pull images."""
         change = shlex.quote(f"CMD {json.dumps(['/bin/sh', '-ec', START])}")
-        self.on(self.hosts["a"], f"systemctl start docker; docker import -c {change} /busybox.tar pg")
-        unpacking = f"volstore mount pg /mnt/pg; tar -xf {SHARED_DISK} -C /mnt/pg; volstore unmount pg"
-        self.on(self.hosts["a"], f"{unpacking}; docker save pg | dd of={SHARED_DISK} bs=1M conv=fsync")
-        self.on(self.hosts["b"], f"systemctl start docker; head -c 8M {SHARED_DISK} | docker load")
+        self.on(self.hosts["a"], f"systemctl start docker; docker import -c {change} /busybox.tar {name}")
+        self.on(self.hosts["a"], f"docker save pg | dd of={SHARED_DISK} bs=1M conv=fsync")
+        self.on(self.hosts["b"], _LOAD_IMAGES)
 
     def run_service(self):
         self.follow(3)
@@ -156,7 +195,7 @@ class ThreeHosts:
         self.lab.start_in_hub(["rclone", "serve", "restic", f"--addr={HUB}:8000", target], stderr=subprocess.DEVNULL)
         self.lab.start_in_hub([sys.executable, "-c", _NTFY], stderr=subprocess.DEVNULL)
         for host in self.hosts.values():
-            self.on(host, "install /opt/restic/restic /usr/local/bin/")
+            self.on(host, _RESTIC)
 
     def get(self, path):
         """Asks the server on c, and outlasts an election."""
@@ -170,6 +209,11 @@ class ThreeHosts:
     def committed(self):
         return set(self._noted.read_text().split("\n")[:-1])
 
+    def go_on_from(self, saved):
+        """After a restore, only the commits `saved` must be there, and those from now on."""
+        self.commits()
+        self._given_up |= self.committed() - saved
+
     def has_address(self, host):
         return f"{ADDRESS}/" in self.on(host, "ip -o address")
 
@@ -181,7 +225,7 @@ class ThreeHosts:
         """Waits until the client commits on this host, and checks that no commit is lost."""
         self.until(lambda: self.has_address(host), f"{host.name} has the address")
         self.commits()
-        lost = self.committed() - set(self.sql("select number from rows"))
+        lost = self.committed() - self._given_up - set(self.sql("select number from rows"))
         assert not lost, f"{len(lost)} commits are lost"
 
     def settle(self):

@@ -24,7 +24,6 @@ SERVICES = {"pg": ("pg", "wal"), "ledger": ("ledger",)}
 HOSTS_OF = {"pg": "ab", "ledger": "abc"}
 SLOWDOWN = 3
 """See clock.py."""
-_PACKAGE_DISK = "/dev/disk/by-id/virtio-shared1"
 
 
 def arguments_of(service, version=1):
@@ -36,9 +35,7 @@ def arguments_of(service, version=1):
 
 
 def install(host, file):
-    with host.shared_disks[1].open("r+b") as disk:
-        size = disk.write(file.read_bytes())
-    host.sh(f"dd if={_PACKAGE_DISK} bs=1M iflag=direct | head -c {size} >/run/volstore.deb")
+    package.copy(host, file, "/run/volstore.deb")
     host.sh("dpkg -i /run/volstore.deb; rm /run/volstore.deb; sync -f /opt")
 
 
