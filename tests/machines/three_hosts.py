@@ -27,7 +27,7 @@ PATIENT_SERVER = "[Service]\nEnvironment=VOLSTORE_RAFT_MULTIPLIER=5\n"
 """With shorter time-outs, emulated servers elect one leader after another."""
 _SERVER_SETTINGS = "/etc/systemd/system/volstore.service.d/lab.conf"
 SHARED_DISK = "/dev/disk/by-id/virtio-shared0"
-_LOAD_IMAGES = f"systemctl start docker; dd if={SHARED_DISK} bs=1M count=8 iflag=direct status=none | docker load"
+LOAD_IMAGES = f"systemctl start docker; dd if={SHARED_DISK} bs=1M count=8 iflag=direct status=none | docker load"
 _RESTIC = "ln -s /opt/restic/restic /usr/local/bin/"
 _NTFY = f"""import http.server
 class Topic(http.server.BaseHTTPRequestHandler):
@@ -156,7 +156,7 @@ class ThreeHosts:
             host.write(_SERVER_SETTINGS, PATIENT_SERVER)
             host.pool.make()
             if host.name != "c":
-                self.on(host, f"{commands_of(3)[0][0]}; {_LOAD_IMAGES}")
+                self.on(host, f"{commands_of(3)[0][0]}; {LOAD_IMAGES}")
 
         at_once(*(partial(bring, self.hosts[name]) for name in names))
 
@@ -177,7 +177,7 @@ class ThreeHosts:
         change = shlex.quote(f"CMD {json.dumps(['/bin/sh', '-ec', START])}")
         self.on(self.hosts["a"], f"systemctl start docker; docker import -c {change} /busybox.tar {name}")
         self.on(self.hosts["a"], f"docker save pg | dd of={SHARED_DISK} bs=1M conv=fsync")
-        self.on(self.hosts["b"], _LOAD_IMAGES)
+        self.on(self.hosts["b"], LOAD_IMAGES)
 
     def run_service(self):
         self.follow(3)

@@ -67,25 +67,31 @@ def _prepare(image, folder):
         at_once(*(partial(host.save, folder / name) for name, host in hosts.items()))
 
 
-def _install_release(*hosts):
-    def on(host):
-        host.boot()
-        host.pool.make()
-        host.write("/etc/systemd/system/volstore.service.d/lab.conf", three_hosts.PATIENT_SERVER)
-        host.write(replicas.LEDGER.split()[-1], Path(ledger.__file__).read_text())
-        # Docker's own network would cost each boot many seconds.
-        host.write("/etc/docker/daemon.json", '{"bridge": "none", "iptables": false, "ip6tables": false}')
-        host.sh("ln -s /opt/restic/restic /usr/local/bin/")
-        install(host, package.of_release("9c88811d", "0.4.0"))
+def prepare_host(host, file):
+    """Boots a host with empty disks, and installs the package `file`."""
+    host.boot()
+    host.pool.make()
+    host.write("/etc/systemd/system/volstore.service.d/lab.conf", three_hosts.PATIENT_SERVER)
+    host.write(replicas.LEDGER.split()[-1], Path(ledger.__file__).read_text())
+    # Docker's own network would cost each boot many seconds.
+    host.write("/etc/docker/daemon.json", '{"bridge": "none", "iptables": false, "ip6tables": false}')
+    host.sh("ln -s /opt/restic/restic /usr/local/bin/")
+    install(host, file)
 
-    at_once(*(partial(on, host) for host in hosts))
+
+def storage_of(host):
+    """The options for `volstore setup`."""
+    return f"--replicated {'vg0' if host.name == 'b' else '640MiB'} --replicate-on 10.99.0.{host.address[-1]}"
+
+
+def _install_release(*hosts):
+    at_once(*(partial(prepare_host, host, package.of_release("9c88811d", "0.4.0")) for host in hosts))
     wireguard.set_up(*hosts)
 
 
 def _make_cluster(a, b, c):
     def add_node(host):
-        storage = f"--replicated {'vg0' if host is b else '640MiB'} --replicate-on 10.99.0.{host.address[-1]}"
-        host.sh(f"volstore setup node --join {tokens['node']} {storage}")
+        host.sh(f"volstore setup node --join {tokens['node']} {storage_of(host)}")
 
     tokens = dict(re.findall(r"setup (server|node) --join (\S+)", a.sh(f"volstore setup server --host {a.address}")))
     for host in (b, c):
@@ -103,7 +109,7 @@ def _make_database(a, b, c):
     unpacking = f"cd /mnt/pg; tar -xf {SHARED_DISK}; mv pg_wal /mnt/wal/; chmod 755 /mnt/wal; ln -s /wal/pg_wal"
     a.sh(f"volstore run --volume wal:/mnt/wal pg /mnt/pg -- sh -ec '{unpacking}'")
     a.sh(f"docker save pg:1 pg:2 | dd of={SHARED_DISK} bs=1M conv=fsync")
-    b.sh(f"head -c 8M {SHARED_DISK} | docker load")
+    b.sh(three_hosts.LOAD_IMAGES)
 
 
 def _start_services(*hosts):

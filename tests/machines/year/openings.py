@@ -6,12 +6,18 @@ the host and the function that ends its fault, because that end overlaps with th
 """
 
 import mmap
+import re
 import shutil
+from functools import partial
 
+from tests.machines import package
 from tests.machines.disks import FAULTS
 from tests.machines.replicas import LVM
-from tests.machines.year import laws
-from tests.machines.year.beginning import SERVICES
+from tests.machines.three_hosts import LOAD_IMAGES
+from tests.machines.year import laws, upkeep
+from tests.machines.year.beginning import HOSTS_OF, SERVICES, prepare_host, storage_of
+
+_TUNNEL = "/etc/wireguard/copies.conf"
 
 
 def _is_named(site, words):
@@ -65,25 +71,50 @@ def failed_disk(site, service, random):
     return host, host.pool.restore
 
 
-def _of_root_disk(fault, role):
+def _lose_root_disk(site, host, fault):
     """The host must end by itself. It can't boot from such a disk, so it then stays off until its fault ends."""
 
+    def fail():
+        resets = host.resets()
+        fault(host.root_disk)
+        with laws.under(laws.RETURNS):
+            site.tools.until(lambda: host.resets() > resets, f"{host.name} has reset itself")
+        host.power_cut()
+
+    return _without(site, host, fail)
+
+
+def _dies_for_good(site, host):
+    """The owner follows "One lost host" in docs/tasks.md, and has kept the host's key for WireGuard."""
+    volumes = [volume for volume in upkeep.VOLUMES if host in site.roles(volume)]
+    node, tunnel = site.tools.copies(volumes[0])[host.name]["NodeID"], host.sh(f"cat {_TUNNEL}")
+    site.use_token_of(next(other for other in site.hosts.values() if other is not host))
+    _lose_root_disk(site, host, FAULTS["dies"])
+    joining = re.search(r"volstore setup server --join .*", site.sh(f"volstore node replace {host.name}"))[0]
+    host.root_disk.erase()
+    host.own_disk.erase()
+    prepare_host(host, package.of_checkout())
+    host.write(_TUNNEL, tunnel, "600")
+    host.sh(f"systemctl enable --now wg-quick@copies; {LOAD_IMAGES}; {joining} {storage_of(host)} --reset-on-failure")
+    for service in (service for service, names in HOSTS_OF.items() if host.name in names):
+        upkeep.install_service(site, host, service)
+    for volume in volumes:
+        site.insist(f"volstore volume copy replace {volume} {node}")
+    laws.becomes_clean(site)  # Until then, those volumes have only one copy.
+    return host, lambda: None
+
+
+def _of_root_disk(name, fault, role):
     def opening(site, service, random):
-        def fail():
-            resets = host.resets()
-            FAULTS[fault](host.root_disk)
-            with laws.under(laws.RETURNS):
-                site.tools.until(lambda: host.resets() > resets, f"{host.name} has reset itself")
-            host.power_cut()
+        return fault(site, site.roles(service)[role == "standby"])
 
-        host = site.roles(service)[role == "standby"]
-        return _without(site, host, fail)
-
-    opening.__name__ = f"root_disk_of_{role}_{fault}".replace(" ", "_").replace("-", "_")
+    opening.__name__ = f"root_disk_of_{role}_{name}".replace(" ", "_").replace("-", "_")
     return opening
 
 
-OF_ROOT_DISKS = [_of_root_disk(fault, role) for fault in FAULTS for role in ("holder", "standby")]
+_ROOT_FAULTS = {name: partial(_lose_root_disk, fault=fault) for name, fault in FAULTS.items()}
+_ROOT_FAULTS["dies for good"] = _dies_for_good
+OF_ROOT_DISKS = [_of_root_disk(*fault, role) for fault in _ROOT_FAULTS.items() for role in ("holder", "standby")]
 
 
 def full_pool(site, service, random):

@@ -45,14 +45,17 @@ class Site:
             "VOLSTORE_ADDR": ",".join(f"https://{host.address}:4646" for host in hosts.values()),
             "RESTIC_PASSWORD_FILE": str(self.password),
             "VOLSTORE_CACERT": str(authority),
-            "VOLSTORE_TOKEN": hosts["a"].sh("cat /etc/volstore/admin-token").strip(),
         }
+        self.use_token_of(hosts["a"])
         for host in hosts.values():
             self.tools.listen_to(host)
         self.database.start_client()
         self.backups.mkdir()
         self.password.write_text("the password of one year")
         self.start_target()
+
+    def use_token_of(self, host):
+        self._environment["VOLSTORE_TOKEN"] = host.sh("cat /etc/volstore/admin-token").strip()
 
     def say(self, text):
         count = len(self.tools.records())

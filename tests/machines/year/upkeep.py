@@ -11,7 +11,7 @@ from tests.machines.replicas import LEDGER
 from tests.machines.year import laws
 from tests.machines.year.beginning import HOSTS_OF, SERVICES, arguments_of, install
 
-_VOLUMES = [volume for volumes in SERVICES.values() for volume in volumes]
+VOLUMES = [volume for volumes in SERVICES.values() for volume in volumes]
 
 
 def upgrade(site, host, random):
@@ -24,10 +24,10 @@ def new_units(site, host, random):
     """Replaces the handwritten units, as docs/failover.md says."""
     for service in (service for service, names in HOSTS_OF.items() if host.name in names):
         host.sh(f"systemctl disable --now {service}; rm /etc/systemd/system/{service}.service")
-        _install_service(site, host, service)
+        install_service(site, host, service)
 
 
-def _install_service(site, host, service):
+def install_service(site, host, service):
     # The command needs the node agent, which the host's last fault may have killed.
     site.tools.until(lambda: site.tools.succeeds(host, "systemctl is-active volstore-node"), "the node agent runs")
     host.sh(f"cd /; volstore service install {arguments_of(service, site.image_version)}")
@@ -50,21 +50,21 @@ def drain(site, host, random):
 
 
 def growth(site, host, random):
-    volume = random.choice(_VOLUMES)
+    volume = random.choice(VOLUMES)
     size = site.api("GET", f"/v1/volume/csi/{volume}")["Capacity"] // 2**20 + 4
     return site.attempt(f"volstore volume expand --detach {volume} --size {size}MiB")
 
 
 def replaced_copy(site, host, random):
     """The ledger's copy goes to the third host, and a copy of the database is made anew in its place."""
-    volume = random.choice(_VOLUMES)
+    volume = random.choice(VOLUMES)
     holder, old = site.roles(volume)
     (new,) = set(site.hosts.values()) - {holder, old} if volume == "ledger" else [old]
     return site.attempt(f"volstore volume copy replace {volume} {old.name} {new.name}")
 
 
 def comparison(site, host, random):
-    return site.attempt(f"volstore volume copy compare {random.choice(_VOLUMES)}")
+    return site.attempt(f"volstore volume copy compare {random.choice(VOLUMES)}")
 
 
 def maintenance(site, host, random):
@@ -79,12 +79,12 @@ def update(site, host, random):
     """The database gets its other image, as docs/failover.md says for `docker run`."""
     site.insist("volstore service stop --detach pg")
     site.image_version = 3 - site.image_version
-    at_once(*(partial(_install_service, site, site.hosts[name], "pg") for name in HOSTS_OF["pg"]))
+    at_once(*(partial(install_service, site, site.hosts[name], "pg") for name in HOSTS_OF["pg"]))
     site.insist("volstore service start --detach pg")
 
 
 def backup(site, host, random):
-    return site.attempt(f"volstore volume backup create {random.choice(_VOLUMES)}")
+    return site.attempt(f"volstore volume backup create {random.choice(VOLUMES)}")
 
 
 def restore(site, host, random):
