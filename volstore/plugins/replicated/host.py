@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 import re
 import socket
 from ipaddress import ip_address, ip_network
@@ -14,6 +15,7 @@ from volstore.plugins.lvm import programs
 from volstore.protocol.replicas import PORTS
 
 _VERSION = Path("/proc/drbd")
+_PANIC_ON_WARN = Path("/proc/sys/kernel/panic_on_warn")
 _UNITS = Path("/etc/systemd/system")
 _PRIVATE = tuple(map(ip_network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")))
 _WHO_HAS_IT = (
@@ -49,6 +51,27 @@ async def check_drbd() -> None:
             raise Failed(f"Error: the kernel's module drbd can't be loaded ({refusal.text}). {_WHO_HAS_IT}") from None
     if why := why_no_module():
         raise Failed(f"Error: {why}")
+
+
+def kernel_risks(release: str, *, panics_on_warning: bool) -> list[str]:
+    """`release` is what `uname -r` prints."""
+    risks = []
+    if (found := re.match(r"6\.12\.(\d+)", release)) and int(found[1]) < 77:
+        risks.append(
+            f"in Linux {release}, a read error on this host's disk can crash DRBD: install the kernel's updates, which "
+            "mend that from 6.12.77 on, and reboot"
+        )
+    if panics_on_warning:
+        risks.append(
+            "kernel.panic_on_warn is set, and DRBD can log a harmless warning when the other host fails, so this host "
+            "would fail too: set it to 0"
+        )
+    return risks
+
+
+def warn_of_kernel() -> None:
+    for risk in kernel_risks(os.uname().release, panics_on_warning=_PANIC_ON_WARN.read_text().strip() != "0"):
+        complain(f"Warning: {risk}")
 
 
 def check_no_other_manager() -> None:

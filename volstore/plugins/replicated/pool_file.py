@@ -9,6 +9,7 @@ from pathlib import Path
 from volstore.csi.serving import Refusal
 from volstore.linux.devices.loop_files import devices_of
 from volstore.linux.filesystem.files import sync_file_system
+from volstore.linux.mounts import mountinfo
 from volstore.plugins.lvm import programs
 from volstore.plugins.lvm.space import size_in_words
 
@@ -31,6 +32,17 @@ def check_size(file: Path, size: int) -> None:
             f"{file} needs {size_in_words(size - present)} more, and its file system has {size_in_words(free)} free, "
             f"of which {size_in_words(_LEFT_FREE)} must stay free: give a smaller size",
         )
+
+
+def risk_of(file: Path) -> str:
+    """Why the pool may fill before its size is used; "" if the file system keeps the file's room for the file."""
+    mount = mountinfo.read().holding(os.path.realpath(file))
+    if mount is None or mount.fs_type not in ("btrfs", "zfs"):
+        return ""
+    return (
+        f"on {mount.fs_type}, {file} reserves no room, so the copies fail when that file system is full: a volume "
+        "group on a spare disk is safer"
+    )
 
 
 def allocate(file: Path, size: int) -> None:

@@ -181,6 +181,7 @@ class ReplicatedStorage:
         host.check_ports(self._address)
         host.check_no_other_manager()
         _run(host.check_drbd())
+        host.warn_of_kernel()
         _run(self._check_storage())
         if present is not None and present.group != self._group:
             _run(self._check_change(present))
@@ -190,6 +191,8 @@ class ReplicatedStorage:
             await declaration.check_host(shared=False)
             programs.find("losetup")
             pool_file.check_size(self._file, self._size)
+            if risk := pool_file.risk_of(self._file):
+                complain(f"Warning: {risk}")
         else:
             group = await existing_group(self._group, shared=False)
             group.check_whole()
