@@ -37,7 +37,7 @@ spec:
               command: [/bin/sh, -ec]
               args:
                 - |
-                  volstore operator snapshot save "/backups/volstore-$(date -u +%Y%m%dT%H%M%SZ).snap"
+                  volstore operator backup save "/backups/volstore-$(date -u +%Y%m%dT%H%M%SZ).snap"
                   volstore operator backup prune --keep=336h /backups
               env:
                 - {name: VOLSTORE_ADDR, value: "https://volstore:4646"}

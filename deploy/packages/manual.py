@@ -27,8 +27,8 @@ def page() -> str:
 
 def _commands(context: click.Context) -> Iterator[click.Context]:
     yield context
-    if isinstance(context.command, click.Group):
-        for name in context.command.list_commands(context):
+    if isinstance(context.command, Commands):
+        for name in context.command.taught(context):
             command = context.command.get_command(context, name)
             assert command is not None
             yield from _commands(click.Context(command, context, info_name=name, terminal_width=_WIDTH))

@@ -94,17 +94,32 @@ async def test_the_help_of_a_large_group_is_one_screen_that_begins_with_an_examp
             command.make_context(name, line.split()[1 + len(name.split()) :], parent=context.parent).close()
 
 
-async def test_the_whole_help_lists_every_command_and_only_it_lists_second_names(cli: Cli) -> None:
+async def test_the_whole_help_and_the_completions_have_every_command_but_the_second_names(cli: Cli) -> None:
     groups = {tuple(context.parent.command_path.split()[1:]) for _, context in ALL.values() if context.parent}
     whole = {group: (await cli(*group, "--help-all")).stdout for group in groups}
     for _, context in ALL.values():
-        while context.parent:
-            assert f"\n  {context.info_name}  " in whole[tuple(context.parent.command_path.split()[1:])]
-            context = context.parent
-    for words, taught in SECOND_NAMES.items():
-        *group, name = words.split()
-        assert f"\n  {name} " not in (await cli(*group, "--help")).stdout
-        assert f"`volstore {taught}`" in whole[tuple(group)].partition("Second names:")[2]
+        while group := context.parent:
+            is_taught = context.command_path.partition(" ")[2] not in SECOND_NAMES
+            assert (f"\n  {context.info_name}  " in whole[tuple(group.command_path.split()[1:])]) is is_taught
+            assert (
+                context.info_name.split()[0] in [item.value for item in group.command.shell_complete(group, "")]
+            ) is is_taught
+            context = group
+
+
+@pytest.mark.parametrize(("words", "taught"), SECOND_NAMES.items())
+async def test_the_help_of_a_second_name_leads_to_the_first(words: str, taught: str, cli: Cli) -> None:
+    shown = " ".join((await cli(*words.split(), "--help")).stdout.split())
+    assert shown.startswith(f"Usage: volstore {words} ")
+    assert f"The usual command for this job is `volstore {taught}`." in shown
+    assert (await cli(*taught.split(), "--help")).stdout.startswith(f"Usage: volstore {taught} ")
+
+
+def test_no_help_of_a_taught_command_names_a_second_name() -> None:
+    for words, (command, context) in ALL.items():
+        if not any(f"{words} ".startswith(f"{second} ") for second in SECOND_NAMES):
+            shown = " ".join(command.get_help(context).split())
+            assert [second for second in SECOND_NAMES if f"volstore {second}" in shown] == [], words
 
 
 @pytest.mark.parametrize(

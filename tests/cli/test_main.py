@@ -270,7 +270,6 @@ async def test_commands_and_ids_are_completed(server: RecordedServer) -> None:
         ),
         *(
             "init",
-            "kept",
             "move",
             "operation",
             "protect",

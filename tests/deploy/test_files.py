@@ -264,7 +264,7 @@ def test_compose_runs_three_that_know_each_other(name: str) -> None:
 
 def test_backups_are_taken_by_the_command_that_is_there() -> None:
     for path in (DEPLOY / "systemd/volstore-backup.service", DEPLOY / "kubernetes/backup.yaml"):
-        assert "operator snapshot save" in path.read_text()
+        assert "operator backup save" in path.read_text()
         assert "operator backup prune" in path.read_text()
     job = by_kind(DEPLOY / "kubernetes/backup.yaml")["CronJob/volstore-backup"]["spec"]
     assert job["concurrencyPolicy"] == "Forbid"

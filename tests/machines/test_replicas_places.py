@@ -22,7 +22,7 @@ def cure(replicas, words):
 def test_a_working_copy_is_renewed_in_place(replicas):
     holder, other = hosts = replicas.settle()
     run, old = replicas.writes(holder), replicas.logical_volumes(other)
-    assert "volume move" in replicas.cluster.run(f"volstore volume copy replace {VOLUME} {holder.name}").stdout
+    assert "service move" in replicas.cluster.run(f"volstore volume copy replace {VOLUME} {holder.name}").stdout
     replicas.hub(f"volstore volume copy replace {VOLUME} {other.name} {other.name}")
     assert (replicas.settle(), replicas.writes(holder)) == (hosts, run)
     replicas.until(lambda: old - replicas.logical_volumes(other), "the old copy is erased")

@@ -66,7 +66,9 @@ async def test_a_wiped_node_comes_back_under_its_name_while_writes_go_on(tmp_pat
             shutil.rmtree(tmp_path / wiped.name)
             wiped.flags = ["--join", nodes[0].http]
             wiped.start()
-            await until(lambda: "raft remove-peer --peer-id" in wiped.output(), what="word of what to do")
+            await until(
+                lambda: f"operator replace -- {wiped.name} {wiped.name}" in wiped.output(), what="word of what to do"
+            )
             before = (await members(session, nodes[0]))[wiped.name]["ID"]
             async with session.delete(f"{nodes[0].url}/v1/operator/raft/peer?id={wiped.name}") as response:
                 assert response.status == 200, await response.text()

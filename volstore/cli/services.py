@@ -75,7 +75,9 @@ def status(client: SyncClient, volume_id: str, form: Form) -> None:
 def move(client: SyncClient, volume_id: str, node: str, detach: bool, wait: float) -> None:
     """Move the service that uses VOLUME to NODE (name or ID), which must be one of its standbys.
 
-    This waits until the service has started there, and has passed its health check if it has one.
+    The holder stops its command, unmounts the volume, and becomes the last standby. This waits until the service
+    has started on NODE, and has passed its health check if it has one. If NODE has the volume when --wait is over, and
+    the service is still starting there, this warns and exits with 0.
     """
     if not volume_id or not node:
         raise click.UsageError("VOLUME and NODE must not be empty")

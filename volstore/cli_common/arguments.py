@@ -111,6 +111,13 @@ class SingleDash(click.Command):
         """Return the whole first sentence of the help, however long it is. The lists of commands wrap it."""
         return super().get_short_help_str(_LONGEST_SENTENCE)
 
+    def format_help_text(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        super().format_help_text(ctx, formatter)
+        if taught := SECOND_NAMES.get(_words(ctx)):
+            formatter.write_paragraph()
+            with formatter.indentation():
+                formatter.write_text(f"The usual command for this job is `volstore {taught}`.")
+
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Show the command's own options first, then the common ones."""
         options = [option for option in self.get_params(ctx) if isinstance(option, click.Option)]
@@ -203,8 +210,8 @@ def _print_whole_help(ctx: click.Context, parameter: click.Parameter, value: boo
 class Commands(SingleDash, click.Group):
     """A group of commands that also accepts synonyms for some of them, and answers a mistyped command with the nearest.
 
-    `--help-all` lists all of its commands, and `titles` has those to show under each title. `--help` leaves out second
-    names, and shows only the first screen of a group that has one. See `names.py`.
+    `--help-all` lists all of its commands but the second names, and `titles` has those to show under each title.
+    `--help` shows only the first screen of a group that has one. See `names.py`.
     """
 
     def __init__(self, *args: Any, titles: Mapping[str, Collection[str]] | None = None, **kwargs: Any) -> None:
@@ -243,21 +250,21 @@ class Commands(SingleDash, click.Group):
         self.format_usage(ctx, formatter)
         self.format_help_text(ctx, formatter)
         self.format_options(ctx, formatter)
-        meant = {name: SECOND_NAMES.get(_words(ctx, name)) for name in self.list_commands(ctx)}
-        if rows := [(name, f"Does the job of `volstore {taught}`.") for name, taught in meant.items() if taught]:
-            with formatter.section("Second names"):
-                formatter.write_dl(rows)
         self.format_epilog(ctx, formatter)
         return formatter.getvalue().rstrip("\n")
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        taught = self._taught(ctx)
+        taught = self.taught(ctx)
         titles = {title: [name for name in names if name in taught] for title, names in self._titles.items()}
         others = [name for name in taught if not any(name in names for names in titles.values())]
         self._write_commands(ctx, formatter, {**titles, "Commands": others})
 
-    def _taught(self, ctx: click.Context) -> list[str]:
+    def taught(self, ctx: click.Context) -> list[str]:
+        """List the commands that people are shown. `list_commands` also has the second names."""
         return [name for name in self.list_commands(ctx) if _words(ctx, name) not in SECOND_NAMES]
+
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        return [item for item in super().shell_complete(ctx, incomplete) if _words(ctx, item.value) not in SECOND_NAMES]
 
     def _write_commands(
         self, ctx: click.Context, formatter: click.HelpFormatter, titles: Mapping[str, Sequence[str]]
@@ -306,13 +313,13 @@ class Commands(SingleDash, click.Group):
         # This is imported here, because only a mistyped command needs it.
         from difflib import get_close_matches
 
-        known = {name: name for name in self._taught(ctx)}
+        known = {name: name for name in self.taught(ctx)}
         for typed in ("inspect", *(key.rpartition(" ")[2] for key in SAME_AS)):
             if (words := self._meant(ctx, typed)) != [typed]:
                 known[typed] = " ".join(words)
         below = {
             name: f"{subgroup} {name}"
-            for subgroup in reversed(self._taught(ctx))
+            for subgroup in reversed(self.taught(ctx))
             if (screen := FIRST_SCREENS.get(_words(ctx, subgroup)))
             for names in screen.titles.values()
             for name in names

@@ -39,7 +39,7 @@ FIRST_SCREENS = {
         {
             "Daily work": ("status", "create", "expand", "delete", "history"),
             "A way back": ("snapshot", "backup", "revert", "restore", "bin", "protect", "unprotect"),
-            "Between hosts": ("move", "failover", "copy"),
+            "Between hosts": ("failover", "copy", "move"),
             "Volumes in files": ("apply", "export"),
         },
     ),
@@ -55,12 +55,17 @@ FIRST_SCREENS = {
 """Each of these fits on a terminal of 80 columns and 40 lines. `--help-all` lists all commands of the group."""
 
 SECOND_NAMES = {
+    "agent-info": "operator health",
     "apply": "volume apply",
+    "namespace inspect": "namespace status",
+    "node mount-helper": "mount",
+    "node umount-helper": "unmount",
+    "operator raft remove-peer": "server remove",
     "operator snapshot": "operator backup",
     "volume kept": "volume bin",
-    "volume register": "volume apply",
 }
-"""These commands do the job of another command, which the help teaches. Only `--help-all` lists them."""
+"""These commands do the job of another command, which the help teaches. No list of commands and no completion has
+them, and their own help names that other command."""
 
 SAME_AS = {
     "health": "operator health",

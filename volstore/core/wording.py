@@ -15,6 +15,7 @@ from functools import partial
 from volstore.common.text import command_line, shortened
 from volstore.core.attachments.rows import HostClaim
 from volstore.core.claims.rows import Allocation, Claim
+from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.nodes.rows import Node
 from volstore.core.rules import id_refusal
 from volstore.core.standbys.states import service_command
@@ -42,6 +43,9 @@ _SET_ASIDE = re.compile("\0(\\d+)\0")
 _FENCE = re.compile(r"(; |, or, )if that host is off for good[:,] volstore node fence (?!-- )(\S+)")
 _ENDING = re.compile(r"volstore (node (?:fence|drain) -off) (\S+)(?= ends that)")
 _CANCEL = re.compile(r"volstore node cancel (op-\d+-\d+)")
+_KEPT_HELP = re.compile(r"see volstore volume kept --help")
+_KEPT_DELETE = re.compile(r"(volume not found: (.+): it isn't registered, and its disk is kept: ).+ deletes that")
+_SERVICE_MOVE = re.compile(r"(?<=move the service with `volstore )volume(?= move )")
 _MOVING = re.compile(r"\bnode (\S+) gets it (attached|detached)")
 _HAS = re.compile(r"\bnode (\S+) has it for allocation ([\w-]+(?:, [\w-]+)*)")
 _FULL = re.compile(r"has the (\d+) volumes that (\S+) takes there")
@@ -68,6 +72,17 @@ def with_cure(text: str) -> str:
         f"{text}; no node has reported it (volstore plugin status lists the known plugins). To register its volumes "
         f"without any node, first run: {command_line('plugin register', found[1])}"
     )
+
+
+def not_found(state: State, text: str, namespace: str) -> str:
+    """Return the refusal of a kept volume's delete with the command that the help teaches, and other texts as they are.
+    That command names the disk, because it would otherwise destroy every disk that has had the volume's ID."""
+    found = _KEPT_DELETE.fullmatch(text)
+    if found is None or not (kept := [row for row in state.kept.named(namespace, found[2]) if not row.in_bin]):
+        return text
+    elsewhere = {} if namespace == DEFAULT_NAMESPACE else {"namespace": namespace}
+    command = command_line("volume bin empty --kept", found[2], **elsewhere, disk=kept[-1].volume.external_id)
+    return f"{found[1]}{command} destroys that disk for good"
 
 
 def node_name(state: State, id: str) -> str:
@@ -139,7 +154,8 @@ def for_people(state: State, text: str, namespace: str = "") -> str:
         lambda found: command_line(found[1].replace("-off", "--off"), node_argument(state, found[2])), text
     )
     text = _CANCEL.sub(lambda found: command_line("node cancel", found[1]), text)
-    text = text.replace("see volstore volume kept --help", "see volstore volume bin --help")
+    text = _KEPT_HELP.sub("see volstore volume bin --help", text)
+    text = _SERVICE_MOVE.sub("service", text)
     text = _NO_CONTROLLERS.sub(partial(_without_hosts, state), text)
     text = _MOVING.sub(moving, text)
     text = _FULL.sub(r"has reached the limit of plugin \2, which allows \1 volumes there: unmount one first", text)

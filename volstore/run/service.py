@@ -129,7 +129,7 @@ class News:
         self.agent_takes_standing = False
         """Whether the node agent is newer than 0.3.0, and so passes the next two fields on to the registry."""
         self.unready = NOT_STARTED
-        """Why the service doesn't work on this host, or "" if it works. `volstore volume move` waits for that."""
+        """Why the service doesn't work on this host, or "" if it works. `volstore service move` waits for that."""
         self.obstacle = ""
         """Why this host couldn't serve even if it had the volume, or "". The queue passes such a host over."""
         self.lack = ""

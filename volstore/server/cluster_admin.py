@@ -23,7 +23,7 @@ from volstore.api.operator.endpoints import Compacted
 from volstore.api.operator.health import SLOW_SYNC
 from volstore.common.quorum import majority
 from volstore.common.tasks import Supervisor
-from volstore.common.text import bare_token
+from volstore.common.text import bare_token, command_line
 from volstore.core.store.errors import ApiError
 from volstore.core.store.levels import LEVEL
 from volstore.http.server.members import MembersClient, MemberUnreachable
@@ -400,7 +400,7 @@ class LogAdmin:
             raise ApiError(
                 409,
                 f"{peer.name!r} is a member of this cluster already, with another {what}: remove the old one first, "
-                f"with `volstore operator raft remove-peer --peer-id {peer.name}`; this one is added then",
+                f"with `{command_line('operator replace', peer.name, peer.name)}`; this one is added then",
             )
         await self._changed(self._log.add_member(Member(peer.name, peer.address, peer.incarnation), deadline))
 

@@ -13,6 +13,7 @@ import pytest
 
 from volstore.api.health import checks
 from volstore.cli import volstore
+from volstore.cli_common.names import SECOND_NAMES
 from volstore.core.problem import KINDS, Problem
 
 SOURCE = Path(checks.__file__).parents[2]
@@ -39,6 +40,7 @@ def parse(line, *, in_prose=False):
     """Return the command's parameters, without running it. A command in prose ends at the first ordinary word after its
     verb, and may lack its arguments."""
     line = re.sub("|".join(SAMPLES), lambda found: SAMPLES[found[0]], line)
+    assert not line.startswith(tuple(f"volstore {name}" for name in SECOND_NAMES)), f"the help lacks: {line}"
     _, *words = shlex.split(line)
     command, context = volstore, click.Context(volstore, **volstore.context_settings)
     while isinstance(command, click.Group) and words and not words[0].startswith("-"):
@@ -113,7 +115,7 @@ def test_the_cures_that_checks_word_themselves_can_be_typed():
         parse(line, in_prose=in_prose)
 
 
-@pytest.mark.parametrize("line", ["volume enlarge db", "volume expand db", "volume expand --to 1GiB db"])
+@pytest.mark.parametrize("line", ["volume enlarge db", "volume expand db", "volume expand --to 1GiB db", "agent-info"])
 def test_a_wrong_cure_would_be_found(line):
     with pytest.raises((AssertionError, click.UsageError)):
         parse(f"volstore {line}")

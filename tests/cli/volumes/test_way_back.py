@@ -45,6 +45,17 @@ async def test_a_kept_volume_is_listed_restored_deleted_or_forgotten(run, cluste
     assert (sorted(cluster.driver.disks), await run("kept list")) == (["pid-1", "pid-3"], "")
 
 
+async def test_the_advice_for_a_kept_disk_destroys_no_other_disk_of_its_id(run, cluster):
+    await run("create db --class fast")
+    await run("delete db")
+    await run("create db --class plain")
+    await run("deregister db")
+    advice = "bin empty --kept --disk=pid-2 -- db"
+    assert f"volstore volume {advice} destroys that disk for good" in await run("delete db", code=1)
+    await run(advice)
+    assert list(cluster.driver.disks) == ["pid-1"]
+
+
 async def test_a_revert_is_in_the_history(run, cluster):
     await run("create db --class plain")
     cluster.driver.disks["pid-1"].data = "monday's"

@@ -141,7 +141,7 @@ def test_a_difference_stays_until_a_person_has_renewed_a_copy(machine):
     compare(machine, differing=8192)
     found(machine, "ab")
     assert "To keep the data of a, run `volstore volume copy replace -- v b b`" in health(machine)
-    assert "`volstore volume move -- v b`, and then run `volstore volume copy replace -- v a a`" in health(machine)
+    assert "`volstore service move -- v b`, and then run `volstore volume copy replace -- v a a`" in health(machine)
     machine.done(ReplaceCopy(*DISK, "b", "b"))
     part(machine)
     assert "differ" not in health(machine)

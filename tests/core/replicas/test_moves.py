@@ -25,6 +25,7 @@ from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.replicas.commands import RecallPair, ReplaceCopy
 from volstore.core.replicas.demand import orders_for
+from volstore.core.wording import for_people
 from volstore.protocol.replicas import ALONE, DETACHED, DISK_FAILED, LET_GO, PARTED, TAKE_OVER
 
 
@@ -81,7 +82,9 @@ def test_an_unproven_copy_may_still_get_writes_and_is_not_replaced_at_once():
 
 def test_a_refused_replacement_parts_nothing():
     machine = held()
-    assert "`volstore volume move -- v b`" in refusal(machine, ReplaceCopy(*DISK, "a", "c"))
+    stored = refusal(machine, ReplaceCopy(*DISK, "a", "c"))
+    assert "`volstore volume move -- v b`" in stored
+    assert "`volstore service move -- v b`" in for_people(machine.state, stored)
     assert "has no replicated storage" in refusal(machine, ReplaceCopy(*DISK, "b", "x"))
     machine.done(host("a", is_old=True))
     assert "upgrade that node" in refusal(machine, ReplaceCopy(*DISK, "b", "c"))

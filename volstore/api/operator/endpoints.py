@@ -279,7 +279,7 @@ class _On:
                 raise ApiError(
                     400,
                     f"{name} is {encode(is_so[name]).decode()}, and can't be changed here: volstore has no autopilot; "
-                    "its servers' setting remove_dead_after, and `volstore operator raft remove-peer`, remove members",
+                    "its servers' setting remove_dead_after, and `volstore server remove`, remove members",
                 )
         return _json(True)
 

@@ -1,4 +1,4 @@
-"""`volstore volume move`, and the table of standbys in `volstore volume status`."""
+"""`volstore volume move`, the move of a service, and the table of standbys in `volstore volume status`."""
 
 from __future__ import annotations
 
@@ -50,8 +50,8 @@ def show_standbys(client: SyncClient, volume: dict[str, Any]) -> None:
 @click.command(
     "move",
     cls=SingleDash,
-    short_help="Hand a volume over to a standby, or copy a local one to another node.",
-    examples=["volstore volume move db1 host-b", "volstore volume move db1 host-b --copy"],
+    short_help="Move a local volume's data to another node, with --copy.",
+    examples=["volstore volume move db1 host-b --copy"],
 )
 @click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
 @click.argument("node", metavar="NODE")
@@ -60,14 +60,10 @@ def show_standbys(client: SyncClient, volume: dict[str, Any]) -> None:
 @MOVE_WAIT
 @connected
 def move(client: SyncClient, volume_id: str, node: str, copy: bool, detach: bool, wait: float) -> None:
-    """Move the service that `volstore run` runs on a volume to NODE (name or ID), which must be one of its standbys.
+    """With --copy, back an unused local volume up, and restore it into a new disk on NODE (name or ID), however long
+    that takes. Its former disk goes to the bin.
 
-    The holder stops its command, unmounts the volume, and becomes the last standby. This waits until the service
-    has started on NODE, and has passed its health check if it has one. If NODE has the volume when --wait is over, and
-    the service is still starting there, this warns and exits with 0.
-
-    With --copy, the volume is backed up and restored into a new disk on NODE, however long that takes. Its former disk
-    goes to the bin.
+    To move a service, use `volstore service move`. Without --copy, this command does the same.
     """
     if not volume_id or not node:
         raise click.UsageError("ID and NODE must not be empty")

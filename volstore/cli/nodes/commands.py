@@ -34,7 +34,7 @@ _TITLES = {
     "The cluster's nodes": ("status", "volumes", "drain", "remove", "eligibility", "pool", "report"),
     "After a failure": ("fence", "replace", "fence-device", "cancel", "hosts-checked"),
     "On this host": ("run", "doctor", "plugins", "wait", "adopt"),
-    "Run by systemd and mount(8)": ("release", "seal", "mount-helper", "umount-helper"),
+    "Run by systemd": ("release", "seal"),
 }
 
 

@@ -69,7 +69,7 @@ _LOOK_EVERY = 1.0
 
 _TITLES = {
     "Look": ("health", "debug", "api"),
-    "Registry backups and the past": ("backup", "snapshot", "diff", "history", "compact"),
+    "Registry backups and the past": ("backup", "diff", "history", "compact"),
     "Servers and failover": ("raft", "replace", "move-peer", "restart-plan", "failover"),
     "On a server's data directory": ("recover", "reset-bootstrap", "encrypt"),
 }
@@ -93,7 +93,7 @@ operator.add_command(restart_plan)
 
 @operator.group(cls=Group)
 def raft() -> None:
-    """Show and change the members of the cluster and its leader."""
+    """Show which members vote, and change the leader."""
 
 
 @raft.command("list-peers", examples=["volstore operator raft list-peers"])
@@ -101,7 +101,7 @@ def raft() -> None:
 @output_options
 @reading
 def list_peers(client: SyncClient, paging: Paging, form: Form) -> None:
-    """List the members."""
+    """List the members, and whether each of them votes."""
     found = _configuration(client)
     found = {**found, "Servers": paging.choose(found["Servers"])}
     if form.prints(found):
@@ -127,8 +127,7 @@ def list_peers(client: SyncClient, paging: Paging, form: Form) -> None:
 def remove_peer(client: SyncClient, peer_id: str | None, peer_address: str | None) -> None:
     """Remove a member that will join again with an empty disk.
 
-    Its server stops; a leader transfers its leadership first. The server's token stays valid, so use `volstore server
-    remove` for a server that leaves for good.
+    Its server stops; a leader transfers its leadership first. The server's token stays valid.
     """
     if bool(peer_id) == bool(peer_address):
         raise click.UsageError("give one of --peer-id and --peer-address")
@@ -206,7 +205,8 @@ def replace(client: SyncClient, old: str, new: str, timeout: float) -> None:
     """Replace the member OLD with the server NEW, in a safe order.
 
     Start NEW with --join and an empty data directory, before or meanwhile. NEW gets a vote first, then OLD is removed.
-    If both have the same name (after the loss of a disk), OLD is removed first.
+    If both have the same name (after the loss of a disk), OLD is removed first. OLD's token stays valid until you run
+    `volstore server remove OLD`.
     """
     until = time.monotonic() + timeout
     before = {server["Name"]: server["ID"] for server in _configuration(client)["Servers"]}

@@ -38,7 +38,7 @@ _TITLES = {
     "Look": ("status", "history"),
     "At the storage": ("create", "expand", "snapshot", "copy", "delete", "operation"),
     "In the registry": ("init", "register", "apply", "export", "deregister"),
-    "A way back": ("backup", "protect", "unprotect", "restore", "revert", "bin", "kept"),
+    "A way back": ("backup", "protect", "unprotect", "restore", "revert", "bin"),
     "Who has a volume": ("claim", "release", "detach", "move", "failover"),
     "Host volumes of Nomad's jobs": ("claim list", "claim delete"),
 }

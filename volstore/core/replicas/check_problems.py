@@ -61,7 +61,7 @@ def _renewing(state: State, row: ReplicatedDisk, volume: Volume, old: Copy) -> s
     renew = f"run {cures.command(state, volume, 'copy replace', here, here)}"
     if row.pair.owner != old.id:
         return renew
-    return f"stop what uses the volume or move it with {cures.command(state, volume, 'move', there)}, and then {renew}"
+    return f"stop what uses the volume or move its service with {cures.moving(volume, there)}, and then {renew}"
 
 
 def _cure_of_bad_area(state: State, row: ReplicatedDisk, volume: Volume, own: Copy, area: BadArea) -> str:

@@ -30,6 +30,12 @@ def command(state: State, volume: Volume, verb: str, *arguments: str, **options:
     return f"`{command_line(f'volume {verb}', volume.id, *arguments, **options)}`"
 
 
+def moving(volume: Volume, host: str) -> str:
+    """Return the command that moves the volume's service to the host, between backticks."""
+    options = {} if volume.namespace == DEFAULT_NAMESPACE else {"namespace": volume.namespace}
+    return f"`{command_line('service move', volume.id, host, **options)}`"
+
+
 def before_new_copies(state: State, row: ReplicatedDisk, volume: Volume, count: int) -> str:
     """Say what must be done before the volume gets `count` new copies on hosts that can serve it, or return ""."""
     hosts = {

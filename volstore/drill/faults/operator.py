@@ -211,12 +211,12 @@ class Backup:
         return None
 
     def plan(self, fault: Fault) -> list[str]:
-        return [f"volstore operator snapshot save (a file), at {name}; then inspect it" for name in fault.nodes]
+        return [f"volstore operator backup save (a file), at {name}; then inspect it" for name in fault.nodes]
 
     async def do(self, fault: Fault) -> None:
         for name in fault.nodes:
-            await self._operator.run(self._servers[name].node, "operator", "snapshot", "save", str(self._file))
-            await self._operator.run(self._servers[name].node, "operator", "snapshot", "inspect", str(self._file))
+            await self._operator.run(self._servers[name].node, "operator", "backup", "save", str(self._file))
+            await self._operator.run(self._servers[name].node, "operator", "backup", "inspect", str(self._file))
 
     async def heal(self, fault: Fault) -> None:
         self._file.unlink(missing_ok=True)

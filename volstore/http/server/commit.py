@@ -20,7 +20,7 @@ from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError, NoLeader, Overloaded
 from volstore.core.store.outcomes import TOO_MANY_OF_ONE, Idempotency, Outcome
-from volstore.core.wording import for_people
+from volstore.core.wording import for_people, not_found
 from volstore.http.auth.audit import NOT_AUDITED
 from volstore.http.auth.caller import ANYBODY, Denied, permission_denied
 from volstore.http.auth.rights import prepare_rights
@@ -71,6 +71,8 @@ class Refused(ApiError):
         # a node's name by sending its ID.
         if status == 409:
             text = for_people(state, text, getattr(command, "namespace", ""))
+        elif status == 404:
+            text = not_found(state, text, getattr(command, "namespace", ""))
         super().__init__(status, text, reason, retry_after=1 if status in (429, 503) else None)
         self.index = index or state.index
 
