@@ -100,6 +100,9 @@ class SyncClient:
     def revert(self, volume_id: str, snapshot: str, *, namespace: str = "", progress: Progress | None = None) -> Volume:
         return result_of(self._client.revert(volume_id, snapshot, namespace=namespace, progress=progress))
 
+    def revert_to_kept(self, kept: KeptVolume, *, progress: Progress | None = None) -> Volume:
+        return result_of(self._client.revert_to_kept(kept, progress=progress))
+
     def destroy_kept(
         self, kept: KeptVolume, *, progress: Progress | None = None, despite_snapshots: bool = False
     ) -> None:

@@ -222,6 +222,15 @@ class Client:
         await self._operate("PUT", path, _within(namespace), {"Snapshot": snapshot}, progress)
         return await self.read(Volume, volume_id, namespace=namespace)
 
+    async def revert_to_kept(self, kept: KeptVolume, *, progress: Progress | None = None) -> Volume:
+        """Give a volume back a disk from the bin that has had its ID, and return the volume. This undoes a revert. The
+        volume's present disk goes to the bin."""
+        from volstore.client.rows import Volume
+
+        path = f"/v1/volume/csi/{segment(kept.id)}/revert"
+        await self._operate("PUT", path, _within(kept.namespace), {"ExternalID": kept.external_id}, progress)
+        return await self.read(Volume, kept.id, namespace=kept.namespace)
+
     async def destroy_kept(
         self, kept: KeptVolume, *, progress: Progress | None = None, despite_snapshots: bool = False
     ) -> None:

@@ -137,6 +137,18 @@ async def test_the_python_client_knows_the_way_back(cluster):
     assert await asyncio.to_thread(use) == ("protected", "reverted", [])
 
 
+async def test_the_python_client_undoes_a_revert(cluster):
+    def use():
+        client = SyncClient()
+        client.create({"ID": "db", "Class": "fast"})
+        client.create_snapshot("db", "monday")
+        client.revert("db", "monday")
+        (former,) = client.find(KeptVolume)
+        return client.revert_to_kept(former).external_id, [row.external_id for row in client.find(KeptVolume)]
+
+    assert await asyncio.to_thread(use) == ("pid-1", ["pid-3"])
+
+
 async def test_what_a_deleted_namespace_has_left_is_for_management_alone(run, cluster):
     await cluster.admin("PUT", "/v1/class/plain", {"PluginID": "p", "DefaultSize": 1, "Secrets": {}})
     await cluster.admin("PUT", "/v1/namespace/lab", {"Name": "lab"})
