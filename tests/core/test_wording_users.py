@@ -9,7 +9,7 @@ from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.core.wording import for_people
-from volstore.protocol.volume_users import USED_BY, User
+from volstore.protocol.volume_users import USED_BY, User, number_of
 
 PG = User("container", "pg", engine="docker")
 DEREGISTER = DeregisterVolume("default", "v")
@@ -54,3 +54,11 @@ def test_no_command_is_advised_that_can_not_help():
 def test_the_users_of_another_namespace_are_not_named():
     machine = used_by(PG)
     assert "pg" not in for_people(machine.state, machine.do(claim("a2")).text, "other")
+
+
+@pytest.mark.parametrize(
+    ("kinds", "number"),
+    [("", 1), ("service", 1), ("container service", 1), ("container container service", 2), ("fstab service", 2)],
+)
+def test_a_service_is_no_further_user_beside_its_containers(kinds, number):
+    assert number_of([User(kind) for kind in kinds.split()]) == number

@@ -14,7 +14,7 @@ from tests.core.volume_backups.restic import Restic
 from tests.ui.fleet import node_id
 from volstore.core.lifecycle.guards import KNOWS_ROOTS
 from volstore.protocol import backup_jobs
-from volstore.protocol.volume_users import USED_BY, User
+from volstore.protocol.volume_users import HOLD_SUFFIX, USED_BY, User
 
 GIB = 1 << 30
 _LIMIT = 60.0
@@ -89,10 +89,12 @@ class Host:
         """As `volstore run` does."""
         self.own(f"node/{self.id}/standby", {"VolumeID": id, "BootID": "boot", "RunID": "run"})
 
-    def mount(self, id: str, number: int, user: User | None = None) -> None:
-        """For a new allocation with this number. Without a `user`, the allocation is a scheduler's."""
+    def mount(self, id: str, number: int, user: User | None = None, *sharing: User) -> None:
+        """For a new allocation with this number. Without a `user`, the allocation is a scheduler's. With users who are
+        `sharing` the claim, it is that of a node agent's holds."""
         job = {"ID": node_id(number), "NodeID": self.id, "NodeName": self.name, "JobID": id}
-        job |= {USED_BY: [user.reported()]} if user else {}
+        job |= {USED_BY: [one.reported() for one in (user, *sharing)]} if user else {}
+        job |= {"ID": f"{number:08}-0000-4000-8000{HOLD_SUFFIX}"} if sharing else {}
         send(self.url, "allocations", {"Allocations": [job | {"ClientStatus": "running", "DesiredStatus": "run"}]})
         send(self.url, f"volume/csi/{id}/claim", {"AllocationID": job["ID"], "Mode": "write", "Path": f"/srv/{id}"})
         self._report(

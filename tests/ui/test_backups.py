@@ -7,7 +7,7 @@ import time
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.ui.helpers import card, host, page, phones, press, submit
+from tests.ui.helpers import card, fits_everybody, host, page, phones, press, submit
 from tests.ui.hosts import Host, send
 
 __all__ = ["host", "page", "phones"]
@@ -56,3 +56,14 @@ def test_a_backup_is_shown_and_restored(page: Page, host: Host) -> None:
         send(host.url, "volume/csi/copy/backup?detach=true")
         host.answer()
         expect(page.locator(".problems li", has_text="backup of volume copy failed")).to_have_count(int(fails))
+
+
+def test_a_recovered_volume_says_which_settings_have_come_back(page: Page, host: Host) -> None:
+    host.create("recovered", "fast")
+    notes = ['Volume recovered has these settings back: protected = "true".', "Run `volstore notify setup` again."]
+    (made,) = page.request.get("/v1/volumes/operations?volume_id=recovered").json()
+    recovery = made | {"Kind": "backup-restore", "Notes": notes}
+    page.route("**/v1/volumes/operations*", lambda route: route.fulfill(json=[recovery]))
+    page.goto("#/volumes/default/recovered")
+    expect(card(page, "Operations").locator(".note")).to_have_text([note.replace("`", "") for note in notes])
+    fits_everybody(page, "recovered")

@@ -13,7 +13,7 @@ from tests.ui.hosts import GIB, send
 from tests.ui.looks import PICTURES
 from tests.ui.replicating_hosts import CLASS, ReplicatingHost, create_replicated
 from volstore.protocol.replicas import TAKE_OVER
-from volstore.protocol.volume_users import SERVICE, User
+from volstore.protocol.volume_users import CONTAINER, SERVICE, User
 
 __all__ = ["host", "page", "phones"]
 pytestmark = pytest.mark.timeout(300)
@@ -52,6 +52,7 @@ def test_each_figure_leads_to_its_rows_before_and_after_a_bad_night(page, hosts)
     page.goto("#/")
     expect(page.get_by_role("heading", level=1)).to_have_text(re.compile(r"No problems, \d notices"))
     expect(page.locator(".notices")).to_contain_text("volstore volume failover")
+    expect(page.locator(".failed-over")).to_have_count(0)
     fits_everybody(page, "notices")
     leads_to(page, SERVICES, "1 of 2", "wiki")
     leads_to(page, SERVICES, "1 can\u2019t fail over", "pg")
@@ -80,6 +81,7 @@ def test_each_figure_leads_to_its_rows_before_and_after_a_bad_night(page, hosts)
             "pg: backup failed: ",
         ]
     )
+    assert page.locator("main").inner_text().startswith("Service wiki now runs on host c, after a failover.")
     fits_everybody(page, "bad-night")
     page.set_viewport_size({"width": 1280, "height": 800})
     page.screenshot(path=PICTURES / "bad-night-1280-light.png", full_page=True)
@@ -92,7 +94,7 @@ def test_each_figure_leads_to_its_rows_before_and_after_a_bad_night(page, hosts)
 
 def test_an_unknown_kind_shows_with_its_cure_and_all_is_well_only_without_any_risk(page, hosts):
     health = page.request.get("/v1/operator/health").json() | {"Details": [], "Problems": []}
-    safety = dict.fromkeys(page.request.get("/v1/volumes/safety").json(), 1)
+    safety = dict.fromkeys(page.request.get("/v1/volumes/safety").json(), 1) | {"FailedOver": []}
     page.route("**/v1/operator/health*", lambda route: route.fulfill(json=health))
     page.route("**/v1/volumes/safety*", lambda route: route.fulfill(json=safety))
     unknown = {"Kind": "flood", "Text": f"water in {HOSTILE}", "Cure": "Run `pump`.", "Effects": []}
@@ -109,3 +111,26 @@ def test_an_unknown_kind_shows_with_its_cure_and_all_is_well_only_without_any_ri
         expect(page.get_by_role("heading", level=1)).to_have_text(heading)
         expect(page.locator(".cure code")).to_have_text(["pump"] * len(causes + notices))
         assert page.locator("img, main script").count() == 0
+
+
+def test_a_cure_that_effects_share_stands_once_and_servers_come_last(page):
+    cure = "For more, see `journalctl -u volstore` on a."
+    effects = [{"Kind": "server", "Text": text, "Cure": cure} for text in ("a is silent", "no link to a")]
+    effects.append({"Kind": "no-standby", "Text": "pg has no standby", "Cure": ""})
+    cause = {"Kind": "host-down", "Text": "host a is down", "Effects": [0, 1, 2]}
+    health = page.request.get("/v1/operator/health").json() | {"Causes": [cause], "Details": effects, "Notices": []}
+    page.route("**/v1/operator/health*", lambda route: route.fulfill(json=health))
+    page.goto("#/")
+    expect(page.locator(".cause li")).to_have_text(
+        ["Pg has no standby", "a is silent", "no link to aFor more, see journalctl -u volstore on a."]
+    )
+
+
+def test_each_container_that_shares_a_claim_counts_as_a_writer(page, host):
+    host.create("app", "fast")
+    host.mount("app", 70, User(CONTAINER, "app"), User(CONTAINER, "stray"), User(SERVICE, "volstore-run-app.service"))
+    page.goto("#/volumes/default/app")
+    expect(page.locator(".head")).to_contain_text("2 writers")
+    fits_everybody(page, "two-writers")
+    page.goto("#/volumes?search=app")
+    expect(page.locator("tbody")).to_contain_text("2 writers")

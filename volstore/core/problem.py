@@ -40,7 +40,8 @@ def declare(name: str, weight: Weight, meaning: str, cure: str, *, is_warning: b
 
     `meaning` is a sentence for the manual. `cure` says what to do, with each command between backticks. A command's
     arguments may begin with {volume} or {node}, and its options may end with {namespace}; these are filled in and
-    quoted for the shell. A notice with `is_warning` is also listed where release 0.4.0 listed its warnings.
+    quoted for the shell. {server} becomes the problem's `server`, or "each server". A notice with `is_warning` is also
+    listed where release 0.4.0 listed its warnings.
     """
     if name in KINDS:
         raise ValueError(f"the kind of problem {name} is declared twice")
@@ -53,6 +54,7 @@ class Problem(NamedTuple):
 
     `subject` tells problems of one kind apart where those IDs don't. `number` is how many volumes, or other things, the
     entry stands for. `stage_of` names another kind, if this is an earlier or later stage of that kind's trouble.
+    `server` is the name of the server that the problem is about.
     """
 
     kind: str
@@ -64,6 +66,7 @@ class Problem(NamedTuple):
     subject: str = ""
     number: int = 1
     stage_of: str = ""
+    server: str = ""
 
     @property
     def id(self) -> str:
@@ -87,6 +90,7 @@ class Problem(NamedTuple):
             namespace=shlex.quote(f"--namespace={self.namespace or DEFAULT_NAMESPACE}"),
             volume=shlex.join([*where, "--", self.volume_id or "ID"]),
             node=shlex.join(["--", self.node_id or "NODE"]),
+            server=self.server or "each server",
         )
 
 

@@ -110,6 +110,13 @@ def users_of(allocation_id: str, job_id: str, stub: Mapping[str, Any] | None) ->
     return []
 
 
+def number_of(users: Sequence[User]) -> int:
+    """Count the programs that share one claim. A service or a mount isn't added to the containers, because they usually
+    get the volume through it."""
+    containers = sum(user.kind == CONTAINER for user in users)
+    return max(containers, len(users) - containers, 1)
+
+
 def listed(words: Sequence[str], total: int = 0) -> str:
     """Join words to a text such as `a, b, c and 2 more`. If `words` is only the beginning of a longer list, `total` is
     that list's length."""

@@ -336,6 +336,11 @@ export interface FactsView {
   Protected: boolean
 }
 
+export interface FailedOverView {
+  IsRunning: boolean
+  Text: string
+}
+
 export interface FailoverView {
   Brake: string
   Paused: boolean
@@ -644,10 +649,12 @@ export interface OverviewView {
   LastSnapshot: LastSnapshotView | null
   LocalTo: string
   Namespace: string
+  Readers: number
   Size: number
   Stuck: string
   TakenBytes: number | null
   Use: UseView | null
+  Writers: number
 }
 
 export interface PausedDeletesView {
@@ -729,6 +736,7 @@ export interface Root {
 export interface SafetyView {
   BackedUp: number
   CanFailOver: number
+  FailedOver: FailedOverView[]
   Replicated: number
   Running: number
   Services: number

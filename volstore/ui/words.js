@@ -77,6 +77,16 @@ export function volumeState(health, readers, writers, releasing, stuck) {
   return { tone: 'idle', word: 'Free' }
 }
 
+/**
+ * A volume's readers and writers. Without the server's count of them, as for a token that may only list, claims count.
+ * @param {{Readers: number, Writers: number, Overview?: import('./answers.js').OverviewView | null}} volume
+ * @returns {[number, number]}
+ */
+export const usersOf = ({ Readers: readers, Writers: writers, Overview: overview }) => [
+  overview?.Readers ?? readers,
+  overview?.Writers ?? writers,
+]
+
 /** @param {number} readers @param {number} writers */
 export const used = (readers, writers) =>
   [writers && counted(writers, 'writer'), readers && counted(readers, 'reader')].filter(Boolean).join(', ')

@@ -29,6 +29,12 @@ def test_the_problems_of_a_silent_server_are_known_as_its_own():
     assert [silent_server(problem) for problem in found.problems] == ["", "s3", "s3"]
 
 
+def test_the_advice_to_read_a_servers_log_names_that_server():
+    found = judged(status("s1", fault="its disk fails"), status("s2", version="0.0.1"), "s3")
+    hosts = {problem.subject: problem.cure.partition("`journalctl -u volstore` on ")[2] for problem in found.problems}
+    assert hosts == {"s1/fault": "s1.", "s3/silent": "s3.", "versions": "each server."}
+
+
 async def test_a_dead_host_explains_the_problems_of_its_server_its_node_and_its_service(fleet):
     fleet.registry.apply(AdoptLevel(10))
     await join(fleet, "n1", "n2")

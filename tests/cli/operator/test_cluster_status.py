@@ -13,11 +13,13 @@ from tests.core.lifecycle.driver import Driver
 from tests.core.replicas.cluster import held, sees
 from tests.core.volume_backups.saving_fleet import SavingFleet
 from tests.ui.hosts import GIB, Host, send
+from tests.ui.replicating_hosts import CLASS, ReplicatingHost, create_replicated
 from volstore.cli.volumes import overview
 from volstore.client import HttpError, SyncClient
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.store.levels import LEVEL
+from volstore.protocol.replicas import TAKE_OVER
 from volstore.protocol.volume_users import CONTAINER, SERVICE, User
 
 
@@ -101,6 +103,34 @@ async def test_a_dead_host_comes_first_with_its_effects_and_its_service(url, cli
     assert "* notice: volume logs is abnormal on node db-a (up), says its plugin: it is on fire" in lines
     assert lines[lines.index("Host Server Node Volumes") + 1] == "db-b - down 1"
     assert lines[lines.index("Service on volume State Host Standbys Fails over") + 1] == "orders down db-b db-a -"
+
+
+async def test_after_a_failover_the_first_line_says_where_the_services_run(url, cli, monkeypatch):
+    def build():
+        a, b = hosts = [ReplicatingHost(url, 10 + number, name) for number, name in enumerate("ab")]
+        send(url, "class/replicated", CLASS)
+        for number, (id, holder, standby) in enumerate((("pg", a, b), ("shop", a, b), ("wiki", b, a))):
+            create_replicated(id, GIB, (holder, standby), hosts)
+            holder.serve(id, 50 + number, User(SERVICE, f"{id}.service"), standby)
+        a.die()
+        return b
+
+    def take_over(id, number):
+        b.ask(id, TAKE_OVER)
+        b.mount(id, number, User(SERVICE, f"{id}.service"))
+
+    b = await asyncio.to_thread(build)
+    assert (await shown(cli))[1] == "* host a is down"
+    await asyncio.to_thread(take_over, "pg", 60)
+    first, _, third = (await shown(cli))[:3]
+    assert (first, third) == ("Service pg now runs on host b, after a failover.", "* host a is down")
+    await asyncio.to_thread(take_over, "shop", 61)
+    monkeypatch.setattr(overview, "on_terminal", lambda: False)
+    piped = await cli("status")
+    assert piped.stderr.startswith("Services pg, shop now run on host b, after a failover.\n")
+    assert (piped.code, len(piped.stdout.splitlines())) == (0, 5)
+    monkeypatch.setattr("volstore.api.volumes.safety.INCIDENT_DAYS", 0)
+    assert "after a failover" not in (await cli("status")).stderr
 
 
 async def test_a_full_volume_is_a_problem_also_in_a_pipe(url, cli, monkeypatch):

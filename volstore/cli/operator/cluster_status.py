@@ -1,5 +1,5 @@
-"""Prints what `volstore status` shows on a terminal: the problems, then hosts, storage, services, copies, the figures
-that say whether the data is safe, and the latest incidents.
+"""Prints what `volstore status` shows on a terminal: where services run after a failover, the problems, then hosts,
+storage, services, copies, the figures that say whether the data is safe, and the latest incidents.
 
 Each part is left out if the token may not read it, or if the server is too old to have it.
 """
@@ -19,6 +19,7 @@ from volstore.cli.operator.storage import show_storage
 from volstore.cli.volumes import copy_states
 from volstore.cli_common.output import Failed, ago, complain, echo, failing, fields, table
 from volstore.client import HttpError, SyncClient
+from volstore.common.text import printable
 from volstore.protocol.volume_users import listed
 
 _NOT_OFFERED = (403, 404, 405)
@@ -31,13 +32,15 @@ Row = dict[str, Any]
 
 def show_cluster(client: SyncClient, servers: dict[str, str]) -> None:
     """`servers` has the state of each server in one word, by the server's name."""
-    health = _offered(client, "health", "/v1/operator/health")
+    health, counts = _offered(client, "health", "/v1/operator/health"), _read_safety(client)
+    for sentence in _failed_over(counts):
+        echo(sentence)
     _show_problems(health)
     _show_hosts(servers, _offered(client, "nodes", "/v1/nodes", storage="true") or [])
     show_storage(client)
     _show_services(_offered(client, "services", "/v1/volumes/services", namespace="*") or [])
     _show_copies(_offered(client, "copies", "/v1/volumes/copies", namespace="*") or [])
-    if lines := [*_safety(client), *_oldest_backup(client), *_registry_backup(health)]:
+    if lines := [*_safety(counts), *_oldest_backup(client), *_registry_backup(health)]:
         echo()
         fields(lines)
     _show_incidents(client)
@@ -56,6 +59,16 @@ def _offered(client: SyncClient, what: str, path: str, **parameters: str) -> Any
 
 def _counted(count: int, noun: str) -> str:
     return f"{count} {noun}{'' if count == 1 else 's'}"
+
+
+def show_failovers(client: SyncClient) -> None:
+    """Say in a pipe where services run after a failover. As in `show_trouble`, stdout and the exit code stay."""
+    try:
+        sentences = _failed_over(_read_safety(client))
+    except Failed as error:
+        sentences = [f"Failovers aren't shown. {error}"]
+    for sentence in sentences:
+        complain(sentence)
 
 
 def show_trouble(client: SyncClient) -> None:
@@ -126,9 +139,17 @@ def _name(namespace: str, volume_id: str) -> str:
     return volume_id if namespace == "default" else f"{namespace}/{volume_id}"
 
 
-def _safety(client: SyncClient) -> list[tuple[str, str]]:
+def _read_safety(client: SyncClient) -> Row:
+    return _offered(client, "safety", "/v1/volumes/safety", namespace="*") or {}
+
+
+def _failed_over(counts: Row) -> list[str]:
+    """Servers before 0.6.0 don't say where services are after a failover."""
+    return [printable(place["Text"]) for place in counts.get("FailedOver", ())]
+
+
+def _safety(counts: Row) -> list[tuple[str, str]]:
     """Word the figures that the console's first page shows too."""
-    counts = _offered(client, "safety", "/v1/volumes/safety", namespace="*") or {}
     return [
         (title, f"{counts[good]} of {_counted(counts[total], noun)} {words}")
         for title, good, total, noun, words in (

@@ -12,7 +12,7 @@ import click
 from volstore.cli.history import show_latest
 from volstore.cli.nodes.commands import show_node
 from volstore.cli.nodes.plugins import find_plugin, show_plugin
-from volstore.cli.operator.cluster_status import show_cluster, show_trouble
+from volstore.cli.operator.cluster_status import show_cluster, show_failovers, show_trouble
 from volstore.cli.operator.server_removal import remove
 from volstore.cli.operator.storage import show_storage
 from volstore.cli.volumes import overview
@@ -119,10 +119,11 @@ def _raft_address(member: dict[str, Any]) -> str:
 def status(client: SyncClient, identifier: str | None, form: Form) -> None:
     """Show the status of the cluster, or of the only object with this ID or beginning of an ID.
 
-    On a terminal, this shows the cluster's problems and notices first. Then come its hosts, each storage with its free
-    space, the services of `volstore run`, and the backups. "Oldest backup" tells how much a restore could lose: every
-    other volume with a schedule has a newer backup, unless a notice says that it has none. In a pipe, the lines about
-    the servers go to stdout, and the problems and notices go to stderr.
+    For three days after a failover, this first says where the service now runs. On a terminal, the cluster's problems
+    and notices follow. Then come its hosts, each storage with its free space, the services of `volstore run`, and the
+    backups. "Oldest backup" tells how much a restore could lose: every other volume with a schedule has a newer backup,
+    unless a notice says that it has none. In a pipe, the lines about the servers go to stdout, and the failovers,
+    problems and notices go to stderr.
     ID may be of a volume, a plugin, a node or an allocation.
 
     The exit code is 1 if there is no leader, or if ID matches nothing or more than one thing.
@@ -143,6 +144,8 @@ def status(client: SyncClient, identifier: str | None, form: Form) -> None:
         }
         show_cluster(client, states)
     elif not form.prints({"Asked": found.get("ServerName"), "Leader": leader, "Members": found["Members"]}):
+        if leader and client.of_volstore:
+            show_failovers(client)
         fields(
             [
                 ("Asked", found.get("ServerName")),

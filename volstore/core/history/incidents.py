@@ -76,6 +76,13 @@ def failovers_since(state: State, index: int) -> list[Incident]:
     return sorted(found, key=attrgetter("index", "key"))
 
 
+def came_by_failover(state: State, key: Key, node_id: str, since: int) -> bool:
+    """Tell whether the volume has failed over to this node after the date `since`, and had no other writer since."""
+    recent = takewhile(lambda change: change.date > since, state.recorder.table.newest_first(key))
+    claims = takewhile(lambda change: _new_writer(change) == node_id, filter(_new_writer, recent))
+    return any((found := incident_of(state, key, change)) is not None and found.kind == FAILOVER for change in claims)
+
+
 def _claims(change: Change) -> list[ClaimMoved]:
     """Leave out the claims of backups, because a backup that mounts the volume somewhere continues no service."""
     users = changes.users_in(change)

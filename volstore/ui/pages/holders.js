@@ -10,7 +10,7 @@ import { get } from '../api.js'
 import { h, s } from '../dom.js'
 import { head, nothing } from '../parts/pieces.js'
 import { draw as redraw } from '../showing.js'
-import { counted, short, used } from '../words.js'
+import { counted, short, used, usersOf } from '../words.js'
 
 /** @typedef {import('../answers.js').FoundVolumeView} FoundVolume */
 /** @typedef {import('../answers.js').FoundVolumesView} Found */
@@ -158,7 +158,7 @@ function volumeMark(volume, x, y, width, named) {
     pointed = key
     redraw()
   }
-  const text = `${volume.ID}: ${used(volume.Readers, volume.Writers)}${nodes > 1 ? `, on ${nodes} nodes` : ''}${volume.Schedulable ? '' : ', plugin down'}`
+  const text = `${volume.ID}: ${used(...usersOf(volume))}${nodes > 1 ? `, on ${nodes} nodes` : ''}${volume.Schedulable ? '' : ', plugin down'}`
   return s(
     'a',
     {

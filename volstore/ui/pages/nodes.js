@@ -9,7 +9,7 @@ import { filter, listing } from '../parts/listing.js'
 import { dash, facts, head, linkButton, nodeLink, nothing, section, stateOf } from '../parts/pieces.js'
 import { ago } from '../parts/time_ago.js'
 import { denials, unlessManagement } from '../rights.js'
-import { capital, counted, instanceState, short, used } from '../words.js'
+import { capital, counted, instanceState, short, used, usersOf } from '../words.js'
 import { copiesOnNode } from './copies.js'
 import { deviceState, fenceList } from './failover.js'
 import { hostVolumesCard } from './host_volumes.js'
@@ -207,7 +207,7 @@ function volumes(held) {
           { key: `${volume.Namespace}/${volume.ID}` },
           h('a', { href: volumeAddress(volume) }, volume.ID),
           h('span', { class: 'none' }, volume.Namespace),
-          h('span', {}, used(volume.Readers, volume.Writers)),
+          h('span', {}, used(...usersOf(volume))),
         ),
       ),
     ),

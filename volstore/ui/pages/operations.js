@@ -4,7 +4,7 @@ import { to, volumeAddress } from '../address.js'
 import { ask, attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
-import { head, namespaceTag, nodeLink, nothing, section, stateOf } from '../parts/pieces.js'
+import { head, namespaceTag, nodeLink, nothing, section, stateOf, withCode } from '../parts/pieces.js'
 import { ago } from '../parts/time_ago.js'
 import { unlessManagement, withDenials } from '../rights.js'
 import { capital, counted, short } from '../words.js'
@@ -113,6 +113,7 @@ function operation(row) {
     leaked
       ? action('Dismiss', unlessManagement(), () => dismiss(row))
       : isOpen(row) && action('Cancel', row.Kind === 'clean-up' ? unlessManagement() : row.denied, () => cancel(row)),
+    row.Notes?.map((note) => h('p', { class: 'note' }, withCode(note))),
   )
 }
 

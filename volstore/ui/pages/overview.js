@@ -1,4 +1,4 @@
-/** Is all well? First whether the data is safe, then problems and notices, then figures, changes and the servers. */
+/** Is all well? Where services run after a failover, whether the data is safe, problems, figures, changes, servers. */
 
 import { to, volumeAddress } from '../address.js'
 import { attempt, get } from '../api.js'
@@ -6,7 +6,7 @@ import { h } from '../dom.js'
 import { lastIndex } from '../parts/cluster.js'
 import { failure, figure, head, nothing, section, some, stateOf } from '../parts/pieces.js'
 import { byCause, isNotice, problemList } from '../parts/problems.js'
-import { isSafe, safetyFigures } from '../parts/safety.js'
+import { failedOver, isSafe, safetyFigures } from '../parts/safety.js'
 import { storageCard } from '../parts/storage.js'
 import { ago } from '../parts/time_ago.js'
 import { timeline } from '../parts/timeline.js'
@@ -65,6 +65,7 @@ function draw({ health, found, plugins, changes, usage, nodes, local, pause, sto
   const problems = health.value ? byCause(health.value) : []
   const hostVolumes = local.value?.length ?? 0
   return [
+    safety.value && failedOver(safety.value),
     head(health.value ? verdict(problems, safety.value) : 'Overview', answer(health.value)),
     safety.value && safetyFigures(safety.value),
     problemList(problems),

@@ -24,7 +24,7 @@ import { ago } from '../parts/time_ago.js'
 import { timeline } from '../parts/timeline.js'
 import { usageCard } from '../parts/usage.js'
 import { denials, lifecycleDenial, unlessManagement } from '../rights.js'
-import { allocationsOf, bytes, capital, modeInWords, requestedSize, short, volumeState } from '../words.js'
+import { allocationsOf, bytes, capital, modeInWords, requestedSize, short, usersOf, volumeState } from '../words.js'
 import { backUpAction, backupsCard, loadBackups } from './backups.js'
 import { keptCard, loadKept } from './bin.js'
 import { copiesCard, loadCopies } from './copies.js'
@@ -141,8 +141,8 @@ function draw(data, at) {
   const { volume, changes, operations, denied } = data
   const up = h('a', { class: 'up', href: to(['volumes']) }, icon('back'), 'Volumes')
   const history = changes.length > 0 && section('History', timeline(changes))
-  // Show the open operations, and the newest operation if it failed. The history has the results of the others.
-  const shown = operations.filter((operation, place) => isOpen(operation) || (!place && operation.State !== 'done'))
+  // Show the open operations, those with notes, and the newest if it failed. The history has the results of the others.
+  const shown = operations.filter((row, place) => isOpen(row) || row.Notes?.length || (!place && row.State !== 'done'))
   const running = operationList(
     'Operations',
     shown.map((operation) => ({ ...operation, denied: denied[LIFECYCLE] ?? '' })),
@@ -157,6 +157,7 @@ function draw(data, at) {
     return [up, head(at.path[2], stateOf(absence(data))), running, keptCard(data.kept), copies, saved, history]
   const { ReadClaims: reads, WriteClaims: writes, PastClaims: past } = volume
   const count = (/** @type {object} */ claims) => Object.keys(claims).length
+  const using = usersOf({ Readers: count(reads), Writers: count(writes), Overview: data.overview?.Overview })
   // A create for a volume that exists is a revert.
   const busy = operations.find(
     (operation) =>
@@ -166,7 +167,7 @@ function draw(data, at) {
   )
   const state = busy
     ? stateOf({ tone: 'wait', word: busy.Kind === 'delete' ? 'Being deleted' : 'Being reverted' })
-    : stateOf(volumeState(volume, count(reads), count(writes), count(past), data.overview?.Overview.Stuck))
+    : stateOf(volumeState(volume, ...using, count(past), data.overview?.Overview.Stuck))
   const isUnsaved = data.problems.some((problem) => ['backup-fails', 'backup-old'].includes(problem.Kind ?? ''))
   const backUp = data.backups.schedule?.HasTarget && backUpAction(volume, denied[LIFECYCLE] ?? '', isUnsaved)
   const dead = [...deadHosts(data)]

@@ -15,7 +15,7 @@ import { ago } from '../parts/time_ago.js'
 import { meter } from '../parts/usage.js'
 import { lifecycleDenialInAll, writeDenialInAll } from '../rights.js'
 import { adjust, draw as redraw } from '../showing.js'
-import { ACCESS_MODES, bytes, counted, grouped, modeInWords, short, volumeState } from '../words.js'
+import { ACCESS_MODES, bytes, counted, grouped, modeInWords, short, usersOf, volumeState } from '../words.js'
 import { selectionBar } from './bulk_actions.js'
 import { lackingCopies } from './copies.js'
 import { create } from './lifecycle_actions.js'
@@ -170,8 +170,9 @@ function sizeOf(volume) {
 
 /** On a phone this cell also has the holder and the use, whose columns are hidden. @param {FoundVolume} volume */
 function stateCell(volume) {
-  const state = volumeState(volume, volume.Readers, volume.Writers, volume.Releasing, volume.Overview?.Stuck)
-  const isPlain = state.tone === 'busy' && volume.Writers === 1 && !volume.Readers
+  const [readers, writers] = usersOf(volume)
+  const state = volumeState(volume, readers, writers, volume.Releasing, volume.Overview?.Stuck)
+  const isPlain = state.tone === 'busy' && writers === 1 && !readers
   return [
     stateOf(isPlain ? { ...state, why: '' } : state),
     !volume.Overview?.Stuck && lackingCopies(volume.Overview?.Copies),

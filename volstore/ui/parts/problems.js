@@ -20,9 +20,12 @@ const SAME_ADVICE = /: start that host again, or, if that host is off for good: 
 /** A notice states a risk that the owner may have chosen. @param {Cause} cause */
 export const isNotice = (cause) => cause.Weight === 'notice'
 
+/** Of several entries in a row with the same cure, only the last keeps it. @param {Cause[]} all @returns {Cause[]} */
+const curedOnce = (all) => all.map((one, place) => (one.Cure === all[place + 1]?.Cure ? { ...one, Cure: '' } : one))
+
 /** @param {string} name @param {Cause[]} causes */
 const list = (name, causes) =>
-  causes.length > 0 && h('ul', { class: name, key: name, 'aria-label': capital(name) }, causes.map(item))
+  causes.length > 0 && h('ul', { class: name, key: name, 'aria-label': capital(name) }, curedOnce(causes).map(item))
 
 /** The problems, and below them the notices. @param {Cause[]} all */
 export function problemList(all) {
@@ -65,7 +68,9 @@ function item(cause) {
   if (!effects.length) return h('li', {}, icon(isNotice(cause) ? 'warn' : 'bad'), sentence(cause))
   const hasAdvice = [cause, ...effects].some((problem) => problem.Kind === 'node-down')
   const brief = (/** @type {Problem} */ effect) => (hasAdvice ? effect.Text.replace(SAME_ADVICE, '') : effect.Text)
-  const below = effects.map((effect) => h('li', {}, sentence({ ...effect, Text: brief(effect) }, cause.NodeID)))
+  // What concerns data comes before what concerns servers.
+  const inOrder = curedOnce([...effects].sort((one, other) => +(one.Kind === 'server') - +(other.Kind === 'server')))
+  const below = inOrder.map((effect) => h('li', {}, sentence({ ...effect, Text: brief(effect) }, cause.NodeID)))
   return h(
     'li',
     { key: `${cause.Kind} ${cause.Text}`, class: 'cause' },

@@ -4,7 +4,7 @@ import { to } from '../address.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { grouped } from '../words.js'
-import { figure, some } from './pieces.js'
+import { figure, some, stateOf } from './pieces.js'
 
 /** @typedef {import('../answers.js').SafetyView} Counts */
 
@@ -18,6 +18,17 @@ const share = (good, all, address) =>
 /** @param {Counts} counts */
 export const isSafe = (counts) =>
   counts.CanFailOver === counts.Services && counts.TwoCopies === counts.Replicated && counts.BackedUp === counts.Volumes
+
+/** Where services are after a failover. A server before 0.6.0 doesn't say. @param {Counts} counts */
+export const failedOver = ({ FailedOver: all = [] }) =>
+  all.length > 0 &&
+  h(
+    'div',
+    { class: 'card failed-over', key: 'failed-over' },
+    all.map(({ IsRunning: runs, Text: word }) =>
+      h('a', { href: services() }, stateOf({ tone: runs ? 'ok' : 'warn', word })),
+    ),
+  )
 
 /** @param {Counts} counts */
 export const safetyFigures = (counts) =>
