@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
 import signal
+import subprocess
+import sys
 from functools import partial
 from pathlib import Path
 
@@ -66,12 +69,12 @@ async def test_a_wiped_node_comes_back_under_its_name_while_writes_go_on(tmp_pat
             shutil.rmtree(tmp_path / wiped.name)
             wiped.flags = ["--join", nodes[0].http]
             wiped.start()
-            await until(
-                lambda: f"operator replace -- {wiped.name} {wiped.name}" in wiped.output(), what="word of what to do"
-            )
+            cure = f"operator replace -- {wiped.name} {wiped.name}"
+            await until(lambda: f"`volstore {cure}`" in wiped.output(), what="word of what to do")
             before = (await members(session, nodes[0]))[wiped.name]["ID"]
-            async with session.delete(f"{nodes[0].url}/v1/operator/raft/peer?id={wiped.name}") as response:
-                assert response.status == 200, await response.text()
+            typed = [sys.executable, "-m", "volstore", *cure.split()]
+            environment = os.environ | {"VOLSTORE_ADDR": nodes[0].url}
+            await asyncio.to_thread(subprocess.run, typed, env=environment, check=True, timeout=60)
             await until(partial(ready, session, wiped), what="the new disk's vote")
             after = (await members(session, wiped))[wiped.name]
             assert after["Voter"]

@@ -113,6 +113,15 @@ async def test_a_lost_disk_is_removed_before_its_successor_of_the_same_name(
     assert (result.code, result.stdout.splitlines()[0]) == (0, "Removed peer 3")
 
 
+async def test_a_member_without_a_vote_may_be_its_own_successor_with_the_same_disk(server, cli):
+    a = member("a", "1", leader=True)
+    server.will_answer("GET", CONFIGURATION, json=members(a, member("c", "3", voter=False)))
+    server.will_answer("DELETE", "/v1/operator/raft/peer?id=3", text="")
+    server.will_answer("GET", CONFIGURATION, json=members(a, member("c", "3")))
+    result = await cli("operator", "replace", "c", "c", "--timeout=1ms")
+    assert (result.code, result.stdout.splitlines()[-1]) == (0, "c is a member with a vote")
+
+
 async def test_only_a_member_can_be_replaced(server: RecordedServer, cli: Cli) -> None:
     server.will_answer("GET", CONFIGURATION, json=members(member("a", "1")))
     assert (await cli("operator", "replace", "x", "y")).stderr == "x is not a member; members are a\n"

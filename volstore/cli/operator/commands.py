@@ -209,7 +209,10 @@ def replace(client: SyncClient, old: str, new: str, timeout: float) -> None:
     `volstore server remove OLD`.
     """
     until = time.monotonic() + timeout
-    before = {server["Name"]: server["ID"] for server in _configuration(client)["Servers"]}
+    members = _configuration(client)["Servers"]
+    before = {server["Name"]: server["ID"] for server in members}
+    # A member that had no vote yet may join again with the same disk, from another address.
+    replaced = {server["ID"] for server in members if server["Name"] == old and server["Voter"]}
     if old not in before:
         raise Failed(f"{old} is not a member; members are {', '.join(sorted(before))}")
     if old == new:
@@ -217,7 +220,7 @@ def replace(client: SyncClient, old: str, new: str, timeout: float) -> None:
     echo(f"Waiting for {new} to be a member with a vote; start it with --join if it isn't running")
     with progress(f"{new} catches up", 100) as show:
         while not any(
-            server["Name"] == new and server["Voter"] and (old != new or server["ID"] != before[old])
+            server["Name"] == new and server["Voter"] and server["ID"] not in replaced
             for server in _configuration(client)["Servers"]
         ):
             if time.monotonic() > until:
