@@ -9,6 +9,7 @@ from tests.core.replicas.cluster import held, sees
 from tests.core.replicas.troubles import connected
 from tests.core.standbys import KEY
 from tests.core.volume_backups.saving_fleet import SavingFleet
+from volstore.core.facts.commands import SetFacts
 from volstore.core.failover.commands import PauseFailover, SetFailover
 from volstore.core.legacy.fall_backs import PutFenceDevice
 from volstore.core.nodes.commands import SetNodeStatus
@@ -76,3 +77,23 @@ def test_one_volume_without_copies_makes_a_replicated_service_need_a_fence():
     machine.done(PutFenceDevice("b", "fence_ipmilan", {"ip": "b"}))
     machine.state.standbys.put_service(replace(machine.state.standbys.service(KEY), others=("w",)))
     assert why_no_failover(machine.state, KEY).startswith("its host wouldn't be fenced")
+
+
+@pytest.mark.parametrize("earlier", ["", "sound"])
+def test_an_inconsistent_backup_is_not_recent_unless_the_owner_accepts_it(earlier):
+    def is_recent():
+        return has_recent_backup(fleet.state, fleet.volume("v"), fleet.state.stamp)
+
+    fleet = SavingFleet()
+    fleet.create()
+    fleet.set_up()
+    fleet.save(earlier)
+    fleet.busy.add("v")
+    fleet.save("torn")
+    assert (is_recent(), bool(fleet.problems())) == (bool(earlier), not earlier)
+    fleet.save("torn again")
+    assert fleet.problems() == ["backups-inconsistent"]
+    fleet.live(2 * 24 * 3600 + 60)
+    assert (is_recent(), fleet.problems()) == (False, ["backups-inconsistent"])
+    fleet.done(SetFacts(*KEY, {"backup_pause": "never"}))
+    assert (is_recent(), fleet.problems()) == (True, [])

@@ -17,10 +17,12 @@ from volstore.core.standbys.states import desired_state
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue
 from volstore.core.volume_backups.problems import is_overdue
-from volstore.core.volume_backups.settings import DAY
+from volstore.core.volume_backups.rows import Repository, Saved
+from volstore.core.volume_backups.settings import DAY, pause_of
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import node_name
 from volstore.protocol.service_states import MAINTENANCE
+from volstore.protocol.volume_facts import NEVER_PAUSE
 
 
 def has_two_copies(state: State, volume: Volume) -> bool:
@@ -32,15 +34,27 @@ def lacks_a_current_copy(state: State, volume: Volume) -> bool:
     return state.replicas.of(volume) is not None and not has_two_copies(state, volume)
 
 
+def last_reliable(state: State, volume: Volume, row: Repository) -> Saved | None:
+    """The newest backup in this repository of the volume that its owner can rely on. A database in an inconsistent
+    backup may not start, so such a backup counts only if the owner has accepted that with the pause "never"."""
+    backups = row.staying
+    if row.damage or not backups:
+        return None
+    if backups[-1].consistent or pause_of(state, volume) == NEVER_PAUSE:
+        return backups[-1]
+    # An empty backup is consistent, but brings no database back.
+    return next((saved for saved in reversed(backups) if saved.consistent and saved.files), None)
+
+
 def has_recent_backup(state: State, volume: Volume, now: int) -> bool:
-    """Whether the volume has an undamaged backup from the last two periods of its schedule, or from the last two days
+    """Whether the volume has a reliable backup from the last two periods of its schedule, or from the last two days
     if it has no schedule. `now` is a date, in nanoseconds since 1970."""
     volume = main_name(state, volume)  # A disk is saved under only one of its names.
     plan = state.volume_backups.plan_of(volume.namespace, volume.id)
     if plan is None or plan.is_uncovered or is_overdue(state, plan, now):
         return False
     # A new schedule isn't overdue yet, however old the last backup is, so the backup's own age counts too.
-    newest = (saved for row in catalogue.repositories_of(state, volume) if not row.damage for saved in row.staying[-1:])
+    newest = filter(None, (last_reliable(state, volume, row) for row in catalogue.repositories_of(state, volume)))
     ages = (max(now - saved.time * 10**9, state.log_time - saved.listed_at) for saved in newest)
     return any(age <= 2 * max(plan.every, DAY) for age in ages)
 

@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+import re
+import time
 
 import pytest
 
@@ -72,6 +74,27 @@ async def test_schedules_and_the_pause(password, run, cli, cluster):
     ).code == 0
     await run("backup create db")
     assert cluster.restic.given[-1].pause_seconds == 9
+
+
+async def test_the_last_reliable_backup_is_shown_beside_an_inconsistent_one(password, run, cli, cluster):
+    name = (await run("backup create db")).split()[2]
+    assert "Reliable Backup" not in await run("backup schedule db")
+    cluster.restic.busy.add("db")
+    assert "schedule --pause 10s" in (await cli("volume", "backup", "create", "db")).stderr
+    assert f"Reliable Backup = {name}, " in await run("backup schedule db")
+    assert "Reliable Backup" not in await run("backup schedule db --pause never")
+
+
+@pytest.mark.parametrize(("zone", "hours"), [("CET-1CEST,M3.5.0,M10.5.0/3", 2), ("JST-9", 0)])
+async def test_a_time_of_day_is_explained_where_the_clocks_change(password, cli, monkeypatch, zone, hours):
+    try:
+        with monkeypatch.context() as patched:
+            patched.setenv("TZ", zone)
+            time.tzset()
+            said = (await cli("volume", "backup", "schedule", "--at", "04:30")).stderr
+    finally:
+        time.tzset()
+    assert len(set(re.findall(r"(0[345]:30) CES?T", said))) == hours
 
 
 async def test_the_cause_of_one_inconsistent_backup_is_shown(password, run, cli, cluster):

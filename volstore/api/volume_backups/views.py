@@ -10,6 +10,7 @@ from volstore.api.common.filters import schema_of
 from volstore.api.common.resource import Events, Resource, Right
 from volstore.api.common.views import View
 from volstore.core.acl.callers import WRITE_VOLUME
+from volstore.core.safety import last_reliable
 from volstore.core.state import State
 from volstore.core.store.rows import RowChanged
 from volstore.core.volume_backups import catalogue, notices, ownership, problems, settings
@@ -135,6 +136,13 @@ def last_backup(state: State, volume: Volume) -> VolumeBackupView | None:
     return backup_view(*newest[-1], volume.id) if newest else None
 
 
+def _reliable_backup(state: State, volume: Volume) -> VolumeBackupView | None:
+    for row in reversed(catalogue.repositories_of(state, volume)):
+        if (saved := last_reliable(state, volume, row)) is not None:
+            return backup_view(row, saved, volume.id)
+    return None
+
+
 class BackupRepositoryView(View):
     """A volume's folder in the target. `Newest` is the name of the last of its `Count` backups."""
 
@@ -171,8 +179,9 @@ class BackupScheduleView(View):
     """How a volume is backed up. `Every` and `Keep` are durations in Go's notation, empty if no schedule saves the
     volume, and `IsOwn` says that they aren't the namespace's. `NotSaved` says why no schedule can save the volume.
     `Pause` is the pause that the volume or its class allows. `Last` is the volume's newest backup, or null. If that
-    backup is inconsistent, `WhyInconsistent` has its node's explanation. `Thinning` says which backups outlast `Keep`,
-    and `Exclude` has the patterns of the paths that backups leave out."""
+    backup is inconsistent, `WhyInconsistent` has its node's explanation. `LastReliable` is the newest undamaged backup
+    that is consistent, or null; with the pause "never", an inconsistent backup counts too. `Thinning` says which
+    backups outlast `Keep`, and `Exclude` has the patterns of the paths that backups leave out."""
 
     every: str
     exclude: list[str]
@@ -180,6 +189,7 @@ class BackupScheduleView(View):
     is_own: bool
     keep: str
     last: VolumeBackupView | None
+    last_reliable: VolumeBackupView | None
     namespace: str
     not_saved: str
     pause: str
@@ -193,7 +203,7 @@ def schedule_view(state: State, row: Plan) -> BackupScheduleView:
     volume = state.volume(row.namespace, row.volume_id)
     if volume is None:  # The volume was removed while a list was being made.
         return BackupScheduleView(
-            "", [], True, False, "", None, row.namespace, "it was removed", "", [], "", row.volume_id, ""
+            "", [], True, False, "", None, None, row.namespace, "it was removed", "", [], "", row.volume_id, ""
         )
     schedule, last = settings.schedule_of(state, volume), last_backup(state, volume)
     own = catalogue.present_repository(state, volume) if last is not None and last.state == INCONSISTENT else None
@@ -206,6 +216,7 @@ def schedule_view(state: State, row: Plan) -> BackupScheduleView:
         is_own=bool(settings.own(state, volume, BACKUP_SCHEDULE.name)),
         keep=go_duration(schedule.keep),
         last=last,
+        last_reliable=last and _reliable_backup(state, volume),
         namespace=row.namespace,
         not_saved=settings.why_not_scheduled(state, volume),
         pause=settings.pause_of(state, volume),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable, Sequence
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any, TypeVar
 
 import click
@@ -82,6 +82,17 @@ def _in_utc(given: str | None) -> str:
     return f"{local.astimezone(UTC):%H:%M}"
 
 
+def _tell_of_summer_time(target: Row) -> None:
+    """The servers know the time of day only in UTC. Say what that means here once this machine's clocks change."""
+    if not target["Every"]:
+        return
+    hour, minute = map(int, target["At"].split(":"))
+    today = datetime.now(UTC).replace(hour=hour, minute=minute)
+    times = [f"{(today + timedelta(days=days)).astimezone():%H:%M %Z}" for days in range(0, 365, 30)]
+    if other := next((shown for shown in times if shown[:5] != times[0][:5]), None):
+        complain(f"Backups begin at {target['At']} UTC all year: {times[0]} now, and {other} after the clocks change")
+
+
 def _timing_options(verb: Verb) -> Verb:
     for option in (
         click.option("--at", metavar="HH:MM", help="When one of them begins, in this machine's time."),
@@ -120,19 +131,22 @@ def _target_fields(target: Row) -> list[tuple[str, object]]:
     return [(name, value) for name, value in shown.items() if value]
 
 
+def _backup_text(row: Row | None) -> str:
+    return f"{row['Name']}, {ago(row['Time'] * 10**9, time.time())}, {row['State']}" if row else "none"
+
+
 def schedule_fields(row: Row) -> list[tuple[str, object]]:
     """Describe how a volume is backed up."""
     if row["NotSaved"] or not row["HasTarget"]:
         return [("Backups", f"none: {row['NotSaved'] or 'its namespace has no backup target'}")]
     last = row["Last"]
+    reliable = row.get("LastReliable", last)
     shown: list[tuple[str, object]] = [
         ("Backup Schedule", _schedule_text(row) + ("" if row["IsOwn"] else " (its namespace's)")),
-        (
-            "Last Backup",
-            f"{last['Name']}, {ago(last['Time'] * 10**9, time.time())}, {last['State']}" if last else "none",
-        ),
+        ("Last Backup", _backup_text(last)),
     ]
     more = {
+        "Reliable Backup": reliable != last and _backup_text(reliable),
         "Backup Pause": row["Pause"],
         "Also Kept": row.get("Thinning"),
         "Not Backed Up": ", ".join(row.get("Exclude", ())),
@@ -227,6 +241,8 @@ def schedule(
             found = client.get(_path(volume_id))
     if not form.prints(found):
         fields(_target_fields(found) if volume_id is None else schedule_fields(found))
+    if at:
+        _tell_of_summer_time(found)
 
 
 def _thinning(present: Row, counts: dict[str, int]) -> str:
@@ -327,6 +343,8 @@ def setup(
     has = [("Backups", f"{len(saved)} of {len(volumes)} volume(s)")] if saved else []
     has += [("This Cluster", found["Cluster"])] if "Cluster" in found else []
     fields([*_target_fields(found), *has, *([("Password", password)] if password else [])])
+    if at:
+        _tell_of_summer_time(found)
     for risk in found.get("Risks", ()):
         complain(f"Warning: {risk}")
     for folder, damage in found.get("Damaged", {}).items():
@@ -406,7 +424,10 @@ def create(client: SyncClient, volume_id: str, detach: bool) -> None:
     warnings = found["Problems"]
     if last and last["State"] == "inconsistent" and not any("inconsistent" in text for text in warnings):
         why = found["WhyInconsistent"] or "files changed while they were read"
-        warnings.append(f"the backup is inconsistent, so a database in it may be damaged: {why}")
+        elsewhere = {} if found["Namespace"] == "default" else {"namespace": found["Namespace"]}
+        pause = command_line("volume backup schedule --pause 10s", volume_id, **elsewhere)
+        cure = "" if found["Pause"] else f". For a consistent backup, allow a pause: {pause}"
+        warnings.append(f"the backup is inconsistent, so a database in it may be damaged: {why}{cure}")
     for text in warnings:
         complain(f"Warning: {text}")
 
