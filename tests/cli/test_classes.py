@@ -81,3 +81,37 @@ async def test_a_bad_file_is_refused_with_its_fault(cli, registry, text, fault):
     result = await cli("class", "apply", "-", stdin=text.encode())
     assert (result.code, fault in result.stderr) == (1, True), result.stderr
     assert not registry.state.classes
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        'keep_deleted = "24h"',
+        "protected = true",
+        'failover = "automatic"',
+        'backup_pause = "10s"',
+        'snapshot_schedule { every = "6h", keep = "168h" }',
+    ],
+)
+async def test_a_person_is_asked_before_a_class_loses_a_safeguard(cli, registry, monkeypatch, line):
+    monkeypatch.setattr("volstore.cli.volumes.kept.is_typed_by_hand", lambda: True)
+    write("full.hcl", f'class "a" {{\n plugin_id = "p"\n {line}\n}}')
+    write("bare.hcl", 'class "a" { plugin_id = "p" }')
+    assert (await cli("class", "apply", "full.hcl")).code == 0
+    row = registry.state.classes.get("a")
+    declined = await cli("class", "apply", "bare.hcl", stdin=b"n\n")
+    assert (declined.code, f"loses {line}, " in declined.stderr, registry.state.classes.get("a")) == (1, True, row)
+    assert (await cli("class", "apply", "--yes", "bare.hcl")).code == 0
+    assert registry.state.classes.get("a") != row
+
+
+async def test_a_safeguard_that_is_switched_off_in_the_file_needs_no_warning(cli, registry):
+    said = []
+    for lines in (
+        'keep_deleted = "1h", protected = true, secrets { k = "v" }',
+        'keep_deleted = "0s", protected = false',
+    ):
+        applied = await cli("class", "apply", "-", stdin=f'class "a" {{ plugin_id = "p", {lines} }}'.encode())
+        assert applied.code == 0
+        said += re.findall("loses (.*), which", applied.stderr)
+    assert said == ["its secrets (k)"]

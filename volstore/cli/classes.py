@@ -4,17 +4,21 @@ size are enough to create a volume."""
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NoReturn
 
 import click
 
+from volstore.cli.volumes.kept import asks, confirm, yes_option
 from volstore.cli.volumes.views import schedule_text
 from volstore.cli_common import output
 from volstore.cli_common.arguments import Group, connected, output_options, read_file, reading
 from volstore.cli_common.verbs import add_list
 from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.common.text import printable
+from volstore.common.units import format_duration, parse_duration
+from volstore.protocol.volume_facts import NEVER_PAUSE
 
 _SAMPLE_HCL = """\
 # A class for `volstore class apply`. Only plugin_id is required.
@@ -113,13 +117,15 @@ def init(file: str | None, as_json: bool) -> None:
 @classes.command(examples=["volstore class apply class.hcl", "volstore class apply --dry-run class.hcl"])
 @click.argument("file", metavar="FILE", type=click.Path(allow_dash=True))
 @click.option("--dry-run", is_flag=True, help="Change nothing; exit 2 if something would change.")
+@yes_option
 @connected
-def apply(client: SyncClient, file: str, dry_run: bool) -> None:
+def apply(client: SyncClient, file: str, dry_run: bool, yes: bool) -> None:
     """Create or replace the classes of a FILE ("-" is stdin), in HCL or JSON.
 
     A field that the file leaves out gets its default, so the changes to an existing class are shown. Existing volumes
     keep their parameters, secrets, modes and mount options. The largest size, the schedule, failover, protection,
-    keep_deleted and delete_on_remove change for them, too.
+    keep_deleted and delete_on_remove change for them, too. If the file leaves out a safeguard that the class has, such
+    as keep_deleted, the command warns. Typed by hand, it then asks first.
     """
     from volstore.formats.hcl import class_file
 
@@ -134,6 +140,8 @@ def apply(client: SyncClient, file: str, dry_run: bool) -> None:
     for given in found:
         with output.failing(f'applying class "{given["Name"]}"'):
             plan = _plan(client, given)
+            if _warn_of_losses(given, plan) and asks(yes):
+                confirm(f'Apply class "{given["Name"]}" all the same?', f'Class "{given["Name"]}" was not changed')
             client.put(_path(given["Name"]), given)
         if plan is not None and plan["Old"] is not None and (changes := _changes(plan)):
             output.complain(printable(f"~ {given['Name']}: {changes}"))
@@ -151,6 +159,39 @@ def _plan(client: SyncClient, given: dict[str, Any]) -> dict[str, Any] | None:
             raise
         return None
     return plan
+
+
+def _warn_of_losses(given: dict[str, Any], plan: dict[str, Any] | None) -> bool:
+    """Warn of each safeguard that the class loses only because its file doesn't mention it. Returns whether there is
+    such a safeguard."""
+    losses = list(_losses(given, plan["Old"], plan["New"])) if plan is not None and plan["Old"] is not None else []
+    for line, result in losses:
+        output.complain(
+            printable(f'Warning: class "{given["Name"]}" loses {line}, which the file leaves out: {result}')
+        )
+    return bool(losses)
+
+
+def _losses(given: dict[str, Any], old: dict[str, Any], new: dict[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield each such setting as a file would state it, with the result of its loss."""
+    dropped = {name: value for name, value in old.items() if name not in given and value != new[name]}
+    if keep := dropped.get("KeepDeleted"):
+        yield f'keep_deleted = "{_duration(keep)}"', "a delete then destroys a volume's disk at once, without the bin"
+    if dropped.get("Protected"):
+        yield "protected = true", "its volumes can then be deleted"
+    if dropped.get("Failover") == "automatic":
+        yield 'failover = "automatic"', "its volumes then stay on a host that has died"
+    if (pause := dropped.get("BackupPause")) and pause != NEVER_PAUSE:
+        yield f'backup_pause = "{pause}"', "the backups of a running database may then be inconsistent"
+    if schedule := dropped.get("SnapshotSchedule"):
+        every, keep = _duration(schedule["Every"]), _duration(schedule["Keep"])
+        yield f'snapshot_schedule {{ every = "{every}", keep = "{keep}" }}', "its volumes then get no more snapshots"
+    if old["SecretKeys"] and not new["SecretKeys"]:
+        yield f"its secrets ({', '.join(old['SecretKeys'])})", "new volumes then lack them"
+
+
+def _duration(of_the_api: str) -> str:
+    return format_duration(parse_duration(of_the_api))
 
 
 def _changes(plan: dict[str, Any]) -> str:
@@ -182,6 +223,7 @@ def _dry_run(client: SyncClient, classes: list[dict[str, Any]]) -> NoReturn:
             lines.append(f"+ {given['Name']}")
         elif changes := _changes(plan):
             lines.append(f"~ {given['Name']}: {changes}")
+            _warn_of_losses(given, plan)
     for line in lines:
         output.echo(printable(line))
     output.echo(f"{len(lines)} to create or change; nothing was changed")

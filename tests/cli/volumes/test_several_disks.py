@@ -186,3 +186,11 @@ async def test_a_volume_goes_forward_again_after_its_former_disk_was_looked_at(r
     await run("restore db --as old")
     forward = await cli("volume", "revert", "db", "tuesday")
     assert (forward.code, "earlier disk" in forward.stderr) == (0, True)
+
+
+@pytest.mark.parametrize("words", ["db", "", "--yes db"])
+async def test_several_disks_are_listed_before_they_are_destroyed(run, cli, cluster, words):
+    await deleted_twice(run)
+    emptied = await cli("volume", "bin", "empty", *words.split())
+    assert [line.split()[:2] for line in emptied.stderr.splitlines()[2:4]] == [["db", "pid-1"], ["db", "pid-2"]]
+    assert (emptied.code, cluster.driver.disks) == (0, {})

@@ -171,5 +171,6 @@ async def test_class_apply_shows_what_a_file_leaves_out(cli, cluster):
     change = '~ fast: KeepDeleted "24h0m0s" → nothing, Secrets changed\n'
     planned = await cli("class", "apply", "--dry-run", "-", stdin=file)
     assert (planned.code, planned.stdout) == (2, f"{change}1 to create or change; nothing was changed\n")
-    assert (await cli("class", "apply", "-", stdin=file)).stderr == change
+    assert 'loses keep_deleted = "24h", which the file leaves out: a delete then destroys' in planned.stderr
+    assert (await cli("class", "apply", "-", stdin=file)).stderr == planned.stderr + change
     assert (await cli("class", "apply", "--dry-run", "-", stdin=file)).code == 0

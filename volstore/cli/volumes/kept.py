@@ -7,7 +7,6 @@ get such a disk back nor get rid of it.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -49,14 +48,14 @@ def asks(yes: bool) -> bool:
     return not yes and is_typed_by_hand()
 
 
-def confirm(question: str) -> None:
-    """Ask the question, and raise Failed unless the answer is yes."""
+def confirm(question: str, otherwise: str = "Nothing was changed") -> None:
+    """Ask the question, and raise Failed with the text `otherwise` unless the answer is yes."""
     try:
         is_sure = click.confirm(printable(question), err=True)
     except click.Abort:
         is_sure = False
     if not is_sure:
-        raise Failed("Nothing was changed")
+        raise Failed(otherwise)
 
 
 def tell_of_bin(client: SyncClient, volume_id: str) -> None:
@@ -231,7 +230,7 @@ def empty(
     yes: bool,
 ) -> None:
     """Destroy the disks of deleted volumes now, for good: all disks of these IDs, or all of the namespace. Kept volumes
-    stay, unless you give --kept.
+    stay, unless you give --kept. Several disks are listed first, and on a terminal the command asks.
 
     A disk that can't be destroyed stops no other; the exit code is 1 then. The exit code is also 1 if you name a kept
     volume without --kept, because its data stays.
@@ -249,12 +248,12 @@ def empty(
     if spared := [row for row in rows if not (kept or row["InBin"])]:
         complain(f"{len(spared)} kept disk(s) stay, those of {_names(spared)}: only --kept destroys them")
     rows = [row for row in rows if kept or row["InBin"]]
-    counts = Counter((row["Namespace"], row["ID"]) for row in rows)
-    if shared := [row for row in rows if volume_ids and counts[row["Namespace"], row["ID"]] > 1]:
-        bin_table.show_choice(
-            "Several disks have had the same ID, and all are meant unless --disk chooses one:", shared
-        )
-    if rows and not yes and has_terminal():
+    must_ask = bool(rows) and not yes and has_terminal()
+    if must_ask or len(rows) > 1:
+        bin_table.show_choice("These disks are to be destroyed:", rows)
+    if volume_ids and len({(row["Namespace"], row["ID"]) for row in rows}) < len(rows):
+        complain("Several disks have had the same ID, and all are meant unless --disk chooses one.")
+    if must_ask:
         confirm(f"Destroy {len(rows)} disk(s) for good, those of {_names(rows)}?")
     if failures := _destroy_all(client, rows, secrets, despite_snapshots=despite_snapshots):
         raise Failed(f"{failures} disk(s) are still in the bin")
@@ -265,7 +264,8 @@ def empty(
 
 
 def _names(rows: Sequence[bin_table.Row]) -> str:
-    return ", ".join(row["ID"] for row in rows[:10]) + (" and more" if len(rows) > 10 else "")
+    ids = list(dict.fromkeys(row["ID"] for row in rows))
+    return ", ".join(ids[:10]) + (" and more" if len(ids) > 10 else "")
 
 
 def _destroy_all(
