@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Any
 
@@ -16,10 +16,10 @@ from volstore.api.common.views import View, encode
 from volstore.api.lifecycle import learning
 from volstore.api.lifecycle.asking import header_secrets
 from volstore.api.lifecycle.operations import DETACH, OperationView, Waiting, named_view
-from volstore.api.lifecycle.registering import until_grown
+from volstore.api.lifecycle.registering import Warnings, until_grown
 from volstore.api.lifecycle.work import root_view
 from volstore.api.volume_backups.yielding import make_way
-from volstore.api.volumes.body import REGISTER, listed
+from volstore.api.volumes.body import REGISTER, listed, losses
 from volstore.api.volumes.endpoints import MISSING_ID, caller_rights, may_register, placed
 from volstore.api.volumes.facts import FactsByVolume, with_facts
 from volstore.api.volumes.other_disks import TellingOfOtherDisks
@@ -34,7 +34,7 @@ from volstore.core.lifecycle.disks import lives, sizes
 from volstore.core.lifecycle.disks.lives import may_write
 from volstore.core.lifecycle.rows import CREATE, LEAKED
 from volstore.core.replicas import room
-from volstore.core.rules import operations_in
+from volstore.core.rules import Refusal, operations_in
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.errors import ApiError
@@ -137,13 +137,39 @@ async def _create(call: http.Call) -> http.Reply:
     with TellingOfOtherDisks(call, command.volumes):
         done = await http.commit(call, command, with_facts(_before_create, facts))
     keys = [(volume.namespace, volume.id) for volume in command.volumes]
-    return await finished(call, waiting, operations_in(done.outcome), keys)
+    return await finished(call, waiting, operations_in(done.outcome), keys, list(_changes(call, keys, done.index)))
+
+
+def _changes(call: http.Call, keys: Sequence[Key], index: int) -> Iterator[tuple[str, str]]:
+    """Yield the warnings for the volumes that existed already, and that the create at `index` has registered again."""
+    state = call.service.registry.state
+    for key in keys:
+        if (row := state.volume(*key)) is not None and row.create_index != index:
+            yield from ((row.id, text) for text in losses(state, row, index))
+            if call.service.settings.strict_register and state.recorder.table.last_index(key) == index:
+                yield row.id, "it exists, and is changed, because strict_register doesn't refuse a create"
+
+
+def _lost_secrets_refusal(state: State, command: CreateVolumes) -> Refusal | None:
+    """With strict_register, a create may still be repeated or grow its volume, but it may not remove the secrets."""
+    for given in () if command.keep_secrets or command.if_missing or command.if_exists else command.volumes:
+        stored = state.volume(*(key := (given.namespace, given.id)))
+        if stored is not None and stored.secrets and not given.secrets and key not in command.classes:
+            return Refusal(
+                409,
+                f"volume {given.id} already exists and would lose its secrets, and this server has strict_register "
+                "on: give the secrets, or say keep_secrets=true",
+            )
+    return None
 
 
 async def _before_create(call: http.Call, command: CreateVolumes) -> CreateVolumes:
     """Ask the drivers where the sources of clones lie and how large they are. Ask the same about existing volumes that
     the request would expand."""
     await http.unless(rewriting_refusal)(call, command)
+    if call.service.settings.strict_register:
+        await call.barrier()
+        await http.unless(_lost_secrets_refusal)(call, command)
     state = call.service.registry.state
     for given in command.volumes:
         key = given.namespace, given.id
@@ -168,10 +194,13 @@ async def _before_growth(call: http.Call, volume: Volume, low: int) -> None:
     await learning.learn_capacities(call, [volume])
 
 
-async def finished(call: http.Call, waiting: Waiting, ids: Sequence[str], keys: Sequence[Key]) -> http.Reply:
-    """Wait for the operations and for the file systems to grow, and then answer with the volumes `keys`."""
+async def finished(
+    call: http.Call, waiting: Waiting, ids: Sequence[str], keys: Sequence[Key], earlier: Warnings | None = None
+) -> http.Reply:
+    """Wait for the operations and for the file systems to grow, and then answer with the volumes `keys`. The answer's
+    warnings begin with `earlier`."""
     await waiting.succeeded(ids)
-    warnings = await until_grown(call, waiting, () if call.query.flag("if_missing") else keys)
+    warnings = (earlier or []) + await until_grown(call, waiting, () if call.query.flag("if_missing") else keys)
     state, rights = call.service.registry.state, caller_rights(call)
     rows = list(filter(None, (state.volume(*key) for key in keys)))
     for row in rows:

@@ -1,0 +1,41 @@
+"""A volume file that is used again removes what it leaves out, and the command says so."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.api.lifecycle.agent import Agent
+from tests.cli.volumes.helpers import block
+from tests.http.conftest import SETTINGS, quiet_log, serve
+from tests.http.guarded import MANAGEMENT
+
+__all__ = ["quiet_log"]
+SECRETS, FLAGS = 'secrets { key = "hush" }', 'mount_options { mount_flags = ["noatime"] }'
+
+
+def file(*lines):
+    return block("db", 'name = "db"', *lines, plugin="p").encode()
+
+
+@pytest.mark.parametrize("verb", ["create", "register"])
+async def test_removed_secrets_and_mount_options_are_named_once(cli, cluster, verb):
+    assert "Warning" not in (await cli("volume", "create", "-", stdin=file(SECRETS, FLAGS))).stderr
+    for times in (1, 0):
+        again = await cli("volume", verb, "-", stdin=file())
+        said = [again.stderr.count(f"its {what} are removed") for what in ("secrets", "mount options")]
+        assert (again.code, said) == (0, [times, times])
+
+
+async def test_with_strict_register_a_create_can_be_repeated_but_removes_no_secrets(cli, monkeypatch):
+    async for api in serve(replace(SETTINGS, strict_register=True, acl_enabled=True)):
+        monkeypatch.setenv("VOLSTORE_ADDR", api.url)
+        monkeypatch.setenv("VOLSTORE_TOKEN", MANAGEMENT)
+        async with Agent(api).running() as agent:
+            await agent.runs("p")
+            results = [
+                await cli("volume", "create", "-", stdin=file(*lines))
+                for lines in ([SECRETS], [SECRETS], [], ["keep_secrets = true"], [SECRETS, FLAGS])
+            ]
+        assert [result.code for result in results] == [0, 0, 1, 0, 0]
+        assert ["strict_register" in result.stderr for result in results] == [False, False, True, False, True]
+        assert api.registry.state.volume("default", "db").secrets == {"key": "hush"}
