@@ -25,7 +25,7 @@ from volstore.api.operator.cluster_admin import ClusterAdmin, ServerStatus
 from volstore.backup import archive as backup
 from volstore.backup.archive import BackupMeta, BadBackup
 from volstore.backup.differences import ADDED, RELEASED, REMOVED, differences
-from volstore.backup.preview import harm, tried, unlike_the_backup
+from volstore.backup.preview import harm, revived_tokens, tried, unlike_the_backup
 from volstore.backup.sealed import BackupKeys
 from volstore.core.acl.callers import Rights
 from volstore.core.acl.rights import SNAPSHOT_SAVE
@@ -106,16 +106,20 @@ class PreviewView(View):
     """What a restore would do now: how many objects it adds, how many it changes, and which ones it removes.
 
     `Differences` lists the first 1,000 objects of each kind and change. `Unrestored` says for up to 1,000 volumes why
-    they won't be as in the backup. `EndsOwnToken` says that the restore removes the caller's token. `Pauses` says that
-    after the restore nothing is destroyed automatically, until an operator resumes failover.
+    they won't be as in the backup. `EndsOwnToken` says that the restore removes the caller's token. `OpensBootstrap`
+    says that anybody could make a management token after the restore. `Pauses` says that after the restore nothing is
+    destroyed automatically, until an operator resumes failover. `RevivedTokens` names up to 1,000 tokens that don't
+    work now, and would work after the restore.
     """
 
     added: int
     changed: int
     differences: list[DifferenceView]
     ends_own_token: bool
+    opens_bootstrap: bool
     pauses: bool
     removed: list[RemovedView]
+    revived_tokens: list[str]
     unrestored: list[str]
 
 
@@ -365,8 +369,10 @@ def _previewed(present: Iterable[bytes], data: bytes, command: Restoring, own: A
         changed=len(changed),
         differences=shown,
         ends_own_token=own is not None and trial.after.access.token_of(own.secret_hash, trial.after.log_time) is None,
+        opens_bootstrap=own is not None and trial.after.access.bootstrapped is None,
         pauses=bool(pause.reason(trial.after)),
         removed=[RemovedView(len(names), kind, names[:_MOST_NAMES]) for kind, names in removed.items()],
+        revived_tokens=list(islice(revived_tokens(trial), _MOST_NAMES)),
         unrestored=list(islice(unlike_the_backup(trial), _MOST_NAMES)),
     )
 

@@ -75,6 +75,14 @@ def _fate(state: State, volume: Volume) -> str:
     return "was deleted"
 
 
+def revived_tokens(trial: Trial) -> Iterator[str]:
+    """Name the tokens that the restore brings back. Those that have expired since the backup stay expired."""
+    before, _, after = trial
+    for token in after.access.tokens:
+        if before.access.token(token.accessor_id) is None and not after.access.expired(token, after.log_time):
+            yield token.name or token.accessor_id
+
+
 def harm(trial: Trial) -> str:
     """Say how the restore of an earlier release would give a name another disk, or prune snapshots that the present
     schedules keep. The result is "" if it would do neither."""

@@ -23,7 +23,9 @@ from volstore.cli_common.paging import Paging, choice_options
 from volstore.cli_common.questions import has_terminal
 from volstore.cli_common.terminal import progress
 from volstore.client import ClientError, Headers, HttpError, SyncClient, members_of
+from volstore.common.text import printable
 from volstore.common.units import format_duration
+from volstore.protocol.volume_users import listed
 
 if TYPE_CHECKING:
     from volstore.core.state import State
@@ -258,6 +260,11 @@ def restore(client: SyncClient, file: str, yes: bool, **said: bool) -> None:
     echo(f"State of index {meta.index} restored, at index {headers.get('X-Nomad-Index', '')}")
     if not said["keep_tokens"]:
         echo("Tokens and policies are the backup's now, too: tokens that were made later are gone.")
+    if preview is not None and preview.get("OpensBootstrap"):
+        complain(
+            "Warning: anybody who reaches a server can now make a management token. Make it yourself at once: "
+            "volstore acl bootstrap"
+        )
     if preview is not None and preview.get("Pauses"):
         complain(
             "Failover, pruning, the bin's expiry and clean-ups are paused. See what would be destroyed with "
@@ -291,6 +298,11 @@ def _show(preview: dict[str, Any]) -> None:
     _section("Unlike in the backup:", preview.get("Unrestored", []))
     if any(kind["Kind"] == "volume" for kind in preview["Removed"]):
         complain("No disk is deleted: volstore volume restore ID brings a removed volume back.")
+    if names := printable(listed(preview.get("RevivedTokens", []))):
+        complain(
+            f"Warning: the restore brings back tokens, even if they were deleted on purpose: {names}. --keep-tokens "
+            "leaves them out, and `volstore acl token delete` ends a token afterwards."
+        )
     if preview.get("EndsOwnToken"):
         complain(
             "Warning: the token that you are using ends with the restore, so you will need one from the backup. "

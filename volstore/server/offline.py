@@ -164,7 +164,9 @@ def plan_recovery(directory: Path, key_file: Path | None = None) -> str:
         f"The other members ({lost}) would no longer be members. Writes that they acknowledged may be lost, if this "
         "disk never got them. Writes that were never acknowledged may be kept.\n"
         "If another member's disk can be read too, compare first: the greater term wins, then the greater entry.\n"
-        "The other members must never run again on their present data directories."
+        "The other members must never run again on their present data directories.\n"
+        "Don't rehearse with a copy of a running cluster's directory: both clusters would prune the same backups of "
+        "the volumes. For a rehearsal, use a new cluster and `volstore volume backup setup --read-only`."
     )
 
 

@@ -114,6 +114,7 @@ export interface BackupScheduleView {
   IsOwn: boolean
   Keep: string
   Last: VolumeBackupView | null
+  LastReliable: VolumeBackupView | null
   Namespace: string
   NotSaved: string
   Pause: string

@@ -1,0 +1,51 @@
+"""A restore of the registry says whom it lets in."""
+
+from dataclasses import replace
+from hashlib import sha256
+
+import pytest
+
+from tests.http.cluster_admin import OneNode
+from tests.http.conftest import SETTINGS, quiet_log, serve
+from volstore.api.operator.endpoints import operator_routes
+from volstore.core.acl.commands import BootstrapAcl
+from volstore.core.cluster_commands import AdoptLevel, AdvanceTime
+from volstore.core.store.levels import LEVEL
+
+__all__ = ["quiet_log"]
+
+
+@pytest.fixture
+async def registry(cli, monkeypatch):
+    """The file empty.snap has its state from before the first token."""
+    async for api in serve(SETTINGS, more=operator_routes(OneNode())):
+        monkeypatch.setenv("VOLSTORE_ADDR", api.url)
+        assert (await cli("operator", "backup", "save", "empty.snap")).code == 0
+    async for api in serve(replace(SETTINGS, acl_enabled=True), more=operator_routes(OneNode())):
+        api.registry.apply(AdoptLevel(LEVEL))
+        api.registry.apply(AdvanceTime(0, 0, 10**18))
+        api.registry.apply(BootstrapAcl("first", sha256(b"mine").digest()))
+        monkeypatch.setenv("VOLSTORE_ADDR", api.url)
+        monkeypatch.setenv("VOLSTORE_TOKEN", "mine")
+        yield api.registry
+
+
+@pytest.mark.parametrize("option", ["--yes", "--keep-tokens"])
+async def test_deleted_tokens_that_come_back_are_named(cli, registry, option):
+    for name, ttl in (("ann", "1h"), ("expired", "5s")):
+        made = await cli("acl", "token", "create", "--type=management", "--name", name, "--ttl", ttl)
+        assert "an outage prolongs the token" in made.stderr
+    await cli("operator", "backup", "save", "x.snap")
+    registry.apply(AdvanceTime(registry.state.log_time, 60 * 10**9))
+    (ann,) = (token for token in registry.state.access.tokens if token.name == "ann")
+    assert (await cli("acl", "token", "delete", ann.accessor_id)).code == 0
+    restored = await cli("operator", "backup", "restore", option, "x.snap")
+    assert (restored.code, "deleted on purpose: ann. " in restored.stderr) == (0, option == "--yes")
+    assert "acl bootstrap" not in restored.stderr
+
+
+async def test_an_open_bootstrap_is_announced_with_its_cure(cli, registry, monkeypatch):
+    restored = await cli("operator", "backup", "restore", "--replace-tokens", "empty.snap")
+    assert (restored.code, "at once: volstore acl bootstrap" in restored.stderr) == (0, True)
+    monkeypatch.delenv("VOLSTORE_TOKEN")
+    assert (await cli("acl", "bootstrap")).code == 0
