@@ -11,6 +11,7 @@ from tests.core.volume_backups.restic import Folder
 from tests.http.conftest import quiet_log
 from volstore.client import Backup, SyncClient
 from volstore.core.volume_backups.commands import RunBackups
+from volstore.http.auth.audit import AuditLog
 from volstore.protocol import backup_jobs
 
 __all__ = ["quiet_log"]
@@ -279,3 +280,10 @@ async def test_a_new_target_keeps_the_password_and_any_change_is_announced(passw
     assert await set_up("/after-a-theft", "--new", "--password-file", "-", stdin=b"other") == (False, True)
     assert await set_up("/nas", "--read-only") == (True, True)
     assert await set_up("/own") == (False, True)
+
+
+async def test_the_audit_log_names_the_target_whose_secrets_a_node_reads(password, run, cluster, tmp_path):
+    cluster.api.server.audit = AuditLog(tmp_path / "audit.jsonl", enforce=True)
+    await run("backup create db")
+    await run("backup create db")  # The node's first request may have begun before the log was opened.
+    assert "backup target of default" in (tmp_path / "audit.jsonl").read_text()

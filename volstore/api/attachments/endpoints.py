@@ -101,11 +101,9 @@ class ReadWork(Struct, frozen=True):
             if row and (secret or row.mount_flags or row.publish_context)
         }
         shown |= secrets_in(view.fencing)
+        shown |= {f"copies of disk {replica.external_id}" for replica in view.replicas}
+        shown.update(lifecycle.secrets_for(state, host.id))
         view.operations.extend(lifecycle.assigned(state, host.id))
-        for operation in state.lifecycle.assigned_to(host.id):
-            options = operation.volume.mount_options if operation.volume is not None else None
-            if operation.secrets or (options is not None and options.mount_flags):
-                shown.add(f"{operation.namespace}/{operation.volume_id}")
         if shown:
             self.audited.concerns(sorted(shown))
             await self.audited.attempted()

@@ -6,6 +6,7 @@ also has the endpoints by which a node renews a lease and reports a grown file s
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Annotated, Any
 
 import msgspec
@@ -78,6 +79,19 @@ def assigned(state: State, node_id: str) -> list[work.Operation]:
         )
         for question in questions.open_for(state, node_id)
     ]
+
+
+def secrets_for(state: State, node_id: str) -> Iterator[str]:
+    """Name whatever has its secrets in the node's `assigned` work. The audit log records these names."""
+    for operation in state.lifecycle.assigned_to(node_id):
+        options = operation.volume.mount_options if operation.volume is not None else None
+        if operation.kind in backup_jobs.KINDS:
+            yield f"backup target of {operation.namespace}"
+        elif operation.secrets or (options is not None and options.mount_flags):
+            yield f"{operation.namespace}/{operation.volume_id}"
+    for question in questions.open_for(state, node_id):
+        if question.secrets:
+            yield f"question to plugin {question.plugin_id}"
 
 
 def _without_copying(state: State, operation: VolumeOperation, args: dict[str, Any]) -> dict[str, Any]:
