@@ -7,6 +7,8 @@ from volstore.api.health.flapping import Flapping
 from volstore.api.health.report import limited
 from volstore.core.usage.board import Board
 from volstore.core.usage.storage_board import StorageBoard
+from volstore.server.notify.deciding import News, Trouble
+from volstore.server.notify.messages import message_of
 
 
 def seen(state, flapping=None, **more):
@@ -25,3 +27,8 @@ def of_volume(state, volume, now):
 def details(state, flapping=None):
     """Return what health lists in `Details` now."""
     return limited(state, filter(checks.is_detail, checks.of_cluster(seen(state, flapping))))
+
+
+def title_of(problem):
+    """The title of the notification that announces this problem."""
+    return message_of(News([], [Trouble(problem.text)], [], [], None), "s1").title

@@ -50,7 +50,8 @@ def declare(name: str, weight: Weight, meaning: str, cure: str, *, is_warning: b
 
 
 class Problem(NamedTuple):
-    """One problem or notice. `text` is for people. Programs decide by `kind`, and by the IDs of what it is about.
+    """One problem or notice. Programs decide by `kind`, and by the IDs of what it is about. `text` is for people. Its
+    first clause must say what is wrong, because that clause becomes a notification's title.
 
     `subject` tells problems of one kind apart where those IDs don't. `number` is how many volumes, or other things, the
     entry stands for. `stage_of` names another kind, if this is an earlier or later stage of that kind's trouble.

@@ -9,7 +9,7 @@ from tests.core.backups.helpers import backup_of, restore
 from tests.core.classes.helpers import minutes, schedule, taken
 from tests.core.classes.storage import Storage, create
 from tests.core.machine import fingerprint, volume
-from tests.problems import of_registry, of_volume
+from tests.problems import of_registry, of_volume, title_of
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.legacy.fall_backs import DeleteVolumeV1
 from volstore.core.lifecycle.commands import DeleteSnapshot, TakeSnapshots, WantedSnapshot
@@ -96,6 +96,8 @@ def test_a_snapshot_that_hangs_is_late_and_no_other_piles_up(storage):
     assert problems(storage) == ""
     storage.run(10 * 60)
     assert "is late" in problems(storage)
+    titles = map(title_of, of_registry(storage.state, 0))
+    assert "volstore: the snapshot schedule of volume db doesn't work (1 new problem)" in titles
     assert len(storage.state.lifecycle.unfinished()) == 1
 
 

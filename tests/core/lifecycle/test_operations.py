@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from tests.core.lifecycle.fleet import Fleet, wanted
 from tests.core.lifecycle.helpers import CREATE, DELETE, SNAPSHOT, problems, refusal
+from tests.problems import of_registry, title_of
 from volstore.api.lifecycle.work import assigned
 from volstore.core.attachments.commands import ReportAttachments
 from volstore.core.attachments.rows import UnexpectedMount
@@ -81,6 +82,8 @@ def test_a_disk_that_was_only_registered_is_never_taken_or_deleted(fleet):
     fleet.done(DELETE)
     fleet.work(3000)
     assert (list(fleet.driver.disks), problems(fleet)) == ([disk.id], ["storage-leaked"])
+    (leak,) = of_registry(fleet.state, fleet.clock)
+    assert "may have left storage of volume v behind" in title_of(leak)
 
 
 def test_errors_of_the_driver_never_cost_an_older_disk_of_the_same_name(fleet):

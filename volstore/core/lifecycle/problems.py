@@ -56,7 +56,8 @@ def _of(state: State, operations: Iterable[VolumeOperation], disks: Iterable[Dis
         if operation.state == LEAKED and not _is_listed(state, operation):
             dismiss = command_line("volume operation cancel", operation.id)
             remedy = f"look at it at the provider, remove it there if nobody needs it, then run {dismiss}"
-            yield Problem(STORAGE_LEAKED, f"volume {operation.volume_id}: {operation.error}; {remedy}", "", *about)
+            text = f"a failed operation may have left storage of volume {operation.volume_id} behind"
+            yield Problem(STORAGE_LEAKED, f"{text}: {operation.error}; {remedy}", "", *about)
         elif not operation.ended and (why := _without_progress(state, operation)):
             what = f"{operation.kind} of volume {operation.volume_id}"
             text = f"operation {operation.id} ({what}) {why}"

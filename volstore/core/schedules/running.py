@@ -213,4 +213,5 @@ def of_schedules(state: State, rows: Iterable[VolumeSchedule | None]) -> Iterato
     for row in rows:
         if row is not None and (why := trouble(state, row)):
             name = row.volume_id if row.namespace == DEFAULT_NAMESPACE else row.id
-            yield Problem(SCHEDULE_FAILS, f"the schedule of volume {name}: {why}", "", "", row.namespace, row.volume_id)
+            text = f"the snapshot schedule of volume {name} doesn't work: {why}"
+            yield Problem(SCHEDULE_FAILS, text, "", "", row.namespace, row.volume_id)
