@@ -123,3 +123,15 @@ async def test_a_nodes_name_wins_over_the_beginning_of_an_id(registry, ok):
     registry.apply(managed("a1234"))
     await ok("node", "fence-device", "set", "a", "fence_apc", "plug=1")
     assert list(registry.state.failover.devices.rows) == ["n1"]
+
+
+async def test_a_new_device_comes_with_the_command_that_tries_it(registry, cli):
+    registry.apply(managed("n1"))
+    said = (await cli("node", "fence-device", "set", "n1", "fence_apc", "ip=pdu", "plug=1")).stderr
+    assert "volstore node fence --power-off -- n1" in said
+
+
+async def test_the_fence_of_a_host_that_has_just_died_is_told_to_wait(registry, cli):
+    registry.apply(managed("n1"))
+    refused = await cli("node", "fence", "n1")
+    assert (refused.code, "If it has only just gone off, repeat this once" in refused.stderr) == (1, True)

@@ -53,6 +53,11 @@ _TOPOLOGY = re.compile(r"volume (\S+) can't be reached from node (\S+): its topo
 _NODE = re.compile(r"(?<!volstore )\bnode (\S+)(?!\S| \((?:up|down)\))")
 _NO_PLUGIN = re.compile(r"no CSI plugin named: (\S+) could be found")
 _NO_CONTROLLERS = re.compile(r"no healthy controllers for CSI plugin: (\S+)$")
+_HEARD = "a fence says that the host is off. Drain it, or repeat with force"
+_HEARD_LATELY = (
+    "a fence says that the host is off. If it has only just gone off, repeat this once volstore node status shows it "
+    "as down. Otherwise drain it, or repeat with force"
+)
 _NO_MODES = "validation: missing access mode, missing attachment mode"
 
 
@@ -156,6 +161,7 @@ def for_people(state: State, text: str, namespace: str = "") -> str:
     text = _CANCEL.sub(lambda found: command_line("node cancel", found[1]), text)
     text = _KEPT_HELP.sub("see volstore volume bin --help", text)
     text = _SERVICE_MOVE.sub("service", text)
+    text = text.replace(_HEARD, _HEARD_LATELY)
     text = _NO_CONTROLLERS.sub(partial(_without_hosts, state), text)
     text = _MOVING.sub(moving, text)
     text = _FULL.sub(r"has reached the limit of plugin \2, which allows \1 volumes there: unmount one first", text)

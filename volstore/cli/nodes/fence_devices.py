@@ -18,6 +18,7 @@ from volstore.cli_common.arguments import Duration, Group, connected, output_opt
 from volstore.cli_common.output import Failed, Form, complain, echo, failing, fields, table
 from volstore.cli_common.paging import Paging, list_options
 from volstore.client import SyncClient, segment
+from volstore.common.text import command_line
 from volstore.protocol.fence_agents import calls_sleep_off, is_unknown, stops_guests
 from volstore.protocol.fence_devices import OFF_SECONDS, STATUS_SECONDS
 
@@ -93,7 +94,7 @@ def _body(
     return body
 
 
-def _warn(client: SyncClient, body: dict[str, Any]) -> None:
+def _warn(client: SyncClient, node: str, body: dict[str, Any]) -> None:
     program = body["Program"]
     if is_unknown(program):
         complain(
@@ -111,6 +112,10 @@ def _warn(client: SyncClient, body: dict[str, Any]) -> None:
             f'Note: {program} calls a sleeping host "off". So a host that is off already when it must be fenced is '
             "switched on, and then off. --never-suspended leaves that out."
         )
+    complain(
+        "volstore can't tell whether the devices switch off the right host, and each of its power supplies. Once you "
+        f"have set them all, watch the host go off: {command_line('node fence --power-off', node)}"
+    )
     if (failover := client.get("/v1/operator/failover"))["Paused"]:
         complain(f"Warning: failover is paused ({failover['Reason']}): volstore operator failover resume")
 
@@ -131,7 +136,7 @@ def set_device(client: SyncClient, node: str, power_on: bool, **device: Any) -> 
     with failing("setting fence device"):
         client.put(_path(client, node), body)
         echo(f"Node {node} is powered off by {body['Program']} when it must be fenced")
-        _warn(client, body)
+        _warn(client, node, body)
 
 
 @fence_device.command(
@@ -150,7 +155,7 @@ def add(client: SyncClient, node: str, group: int, **device: Any) -> None:
     with failing("adding fence device"):
         client.put(_path(client, node, "fence-group"), body)
         echo(f"Node {node} has {body['Program']} in group {group}")
-        _warn(client, body)
+        _warn(client, node, body)
 
 
 def _lines(text: str, source: str) -> list[tuple[str, str]]:
