@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
 import pickle
 from collections.abc import AsyncIterator
 from typing import Any
@@ -266,3 +267,10 @@ async def test_a_register_that_must_only_create_refuses_an_existing_volume(api: 
     with pytest.raises(HttpError, match="already exists") as caught:
         await asyncio.to_thread(SyncClient(Connection(api.url)).register, volume("v1"), create_only=True)
     assert caught.value.status == 412
+
+
+def test_the_blocking_client_takes_every_argument_of_the_other():
+    for name, method in inspect.getmembers(Client, inspect.iscoroutinefunction):
+        if not name.startswith("_") and name != "close":
+            wanted, offered = (inspect.signature(each).parameters for each in (method, getattr(SyncClient, name)))
+            assert wanted.keys() <= offered.keys(), name

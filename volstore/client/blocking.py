@@ -138,9 +138,17 @@ class SyncClient:
         result_of(self._client.schedule_snapshots(volume_id, every, keep, namespace=namespace))
 
     def set_up_backups(
-        self, target: str, secrets: Mapping[str, str] | None = None, *, new: bool = False, namespace: str = ""
+        self,
+        target: str,
+        secrets: Mapping[str, str] | None = None,
+        *,
+        new: bool = False,
+        read_only: bool | None = None,
+        namespace: str = "",
     ) -> str:
-        return result_of(self._client.set_up_backups(target, secrets or {}, new=new, namespace=namespace))
+        return result_of(
+            self._client.set_up_backups(target, secrets or {}, new=new, read_only=read_only, namespace=namespace)
+        )
 
     def create_backup(self, volume_id: str, *, namespace: str = "", progress: Progress | None = None) -> Backup:
         return result_of(self._client.create_backup(volume_id, namespace=namespace, progress=progress))
