@@ -50,6 +50,8 @@ FAILING = {30: "(done: volume m5)", 67: 'invalid starting token "zzz"', 84: 'inv
 SUCCEEDING = {35, 48, 55, 62, 65, 66, 82, 83, 86, 95}
 """Their answers differ, as an earlier fault of Nomad is missing. 86 shows the registered volumes, as releases did.
 95 repeats a delete."""
+WARNED = {40: "its secrets are removed"}
+"""Nomad does the same without a warning."""
 CLEANED_UP = {72, 75}
 """These copies fail, and a clean-up then looks for what they have left."""
 AS_LARGE_AS_THE_SOURCE = {73}
@@ -108,6 +110,8 @@ class Walk:
             assert status == 200, answer
         elif expected["status"] == 200:
             assert status == 200, answer
+            if number in WARNED:
+                assert WARNED[number] in answer.pop("Warnings")
             if "/volume" in step["request"]["path"] and "prefix" not in step["request"]["path"]:
                 self.same(expected.get("json"), answer, str(number))
         else:
