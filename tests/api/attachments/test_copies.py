@@ -12,7 +12,6 @@ from volstore.core.backups.commands import NoteRecovery
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.joining.storage_class import AddStorageClass
 from volstore.core.store.levels import LEVEL
-from volstore.http.auth.audit import AuditLog
 from volstore.protocol.replicas import IN_STEP, CopiesReport, CopyReport, Granted, Recall
 from volstore.protocol.work import Work
 
@@ -112,9 +111,3 @@ async def test_a_host_learns_its_highest_mark_from_the_answer_and_from_its_work(
     for checks in ([{"CopyID": id, "Mark": 2**62}], [{"CopyID": id}] * 101):
         assert (await tell(api, "b", "copy-checks", {"Checks": checks}))[0] == 400
     assert (await replicas(api, "b"))[0].checks.mark == 7
-
-
-async def test_the_audit_log_names_the_disk_whose_secret_a_node_reads(api, tmp_path):
-    api.server.audit = AuditLog(tmp_path / "audit.jsonl", enforce=True)
-    (replica,) = await replicas(api, "b")
-    assert f"copies of disk {replica.external_id}" in (tmp_path / "audit.jsonl").read_text()

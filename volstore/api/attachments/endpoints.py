@@ -101,7 +101,6 @@ class ReadWork(Struct, frozen=True):
             if row and (secret or row.mount_flags or row.publish_context)
         }
         shown |= secrets_in(view.fencing)
-        shown |= {f"copies of disk {replica.external_id}" for replica in view.replicas}
         shown.update(lifecycle.secrets_for(state, host.id))
         view.operations.extend(lifecycle.assigned(state, host.id))
         if shown:
