@@ -154,6 +154,7 @@ def for_people(state: State, text: str, namespace: str = "") -> str:
     text = _FOR_ALLOCATIONS.sub(partial(users_for, "for "), text)
     text = _OWN_ALLOCATION.sub(partial(users_for, ""), text)
     text = _FREEING.sub(lambda found: f"{found[1].replace(' -n', ' --n')} -- {found[2]}", text)
+    text = text.replace(_HEARD, _HEARD_LATELY)
     text = _FENCE.sub(fence, text)
     text = _ENDING.sub(
         lambda found: command_line(found[1].replace("-off", "--off"), node_argument(state, found[2])), text
@@ -161,7 +162,6 @@ def for_people(state: State, text: str, namespace: str = "") -> str:
     text = _CANCEL.sub(lambda found: command_line("node cancel", found[1]), text)
     text = _KEPT_HELP.sub("see volstore volume bin --help", text)
     text = _SERVICE_MOVE.sub("service", text)
-    text = text.replace(_HEARD, _HEARD_LATELY)
     text = _NO_CONTROLLERS.sub(partial(_without_hosts, state), text)
     text = _MOVING.sub(moving, text)
     text = _FULL.sub(r"has reached the limit of plugin \2, which allows \1 volumes there: unmount one first", text)

@@ -86,6 +86,18 @@ async def test_the_last_reliable_backup_is_shown_beside_an_inconsistent_one(pass
     assert "Reliable Backup" not in await run("backup schedule db --pause never")
 
 
+async def test_the_status_gives_no_age_for_an_inconsistent_backup(password, run, cli, cluster, monkeypatch):
+    async def status():
+        return (await cli("status")).stdout
+
+    monkeypatch.setattr("volstore.cli.volumes.overview.on_terminal", lambda: True)
+    cluster.restic.busy.add("db")
+    await cli("volume", "backup", "create", "db")
+    assert "Oldest backup" not in await status()
+    await run("backup schedule db --pause never")
+    assert "Oldest backup" in await status()
+
+
 @pytest.mark.parametrize(("zone", "hours"), [("CET-1CEST,M3.5.0,M10.5.0/3", 2), ("JST-9", 0)])
 async def test_a_time_of_day_is_explained_where_the_clocks_change(password, cli, monkeypatch, zone, hours):
     try:

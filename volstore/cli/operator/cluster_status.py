@@ -164,12 +164,13 @@ def _safety(counts: Row) -> list[tuple[str, str]]:
 def _oldest_backup(client: SyncClient) -> list[tuple[str, str]]:
     """Say how old the data would be after a restore, at worst."""
     plans = _offered(client, "backups", "/v1/volumes/backups/schedules", namespace="*") or []
-    saved = [plan for plan in plans if plan["Last"] and plan["Last"]["State"] != "damaged"]
+    lasts = [(plan, plan.get("LastReliable", plan["Last"])) for plan in plans]  # An older server has only `Last`.
+    saved = [(plan, last["Time"]) for plan, last in lasts if last and last["State"] != "damaged"]
     if not saved:
         return []
     # A single backup of a volume without a schedule would be the oldest for ever, and hide a schedule that is late.
-    oldest = min([plan for plan in saved if plan["Every"]] or saved, key=lambda plan: plan["Last"]["Time"])
-    return [("Oldest backup", f"{ago(oldest['Last']['Time'] * 10**9, time.time())} (the last one of {_label(oldest)})")]
+    oldest, made = min([one for one in saved if one[0]["Every"]] or saved, key=lambda one: one[1])
+    return [("Oldest backup", f"{ago(made * 10**9, time.time())} (the last one of {_label(oldest)})")]
 
 
 def _show_incidents(client: SyncClient) -> None:
