@@ -68,6 +68,27 @@ def test_a_container_must_have_the_volume_where_the_last_holders_had_it(own, ima
     assert bool(compare(db, ["pg"], own, {"/pg/data": "pg", "/log": "pg/log"}, ["old"]).lacking) is lacks
 
 
+@pytest.mark.parametrize("mount", [bind("/srv", "/pg/data"), local("named", "/pg/data")])
+def test_a_new_image_must_have_nothing_else_where_the_last_holders_had_the_volume(mount):
+    db = container("db", mount)._replace(image_id="new")
+    assert compare(db, ["pg"], {"/pg/data/pg": "pg"}, {"/pg/data": "pg"}, ["old"]).lacking == ["pg"]
+
+
+@pytest.mark.parametrize(("second", "words"), [("/dta", "at /dta, but has files"), ("/config/keys", "")])
+def test_a_right_bind_does_not_excuse_a_slip_in_another(second, words):
+    mounts = bind("/srv/pg/a", "/config"), bind("/srv/pg/b", second), local("0" * 64, "/data")
+    db = container("db", *mounts)._replace(started=0, declared=["/config", "/data"])
+    verdict = judge_declared([db], {db.container: {"/config": "pg", second: "pg"}}, ["0" * 64], 1)
+    assert (words in verdict.misplaced, verdict.would_delete) == (True, bool(words))
+
+
+@pytest.mark.parametrize(("declared", "is_misplaced"), [(["/data"], True), (["/data/pg"], False), ([], False)])
+def test_a_folder_around_the_services_path_must_not_be_the_images_volume(declared, is_misplaced):
+    db = container("db", bind("/srv", "/data"))._replace(started=0, declared=declared)
+    verdict = judge_declared([db], {db.container: {"/data/pg": "pg"}}, [], 1)
+    assert ("a folder of this host at /data, and volume pg only at /data/pg" in verdict.misplaced) is is_misplaced
+
+
 @pytest.mark.parametrize(
     ("point", "declared", "is_filled", "age", "expected"),
     [

@@ -66,7 +66,7 @@ def compare(
     """Compare a container's mounts with those that the last holder's had. Both map paths in the container to a volume
     or a folder in it. Nothing else may be mounted at such a path. Only an image that isn't among that holder's `images`
     may do without all of a volume's paths."""
-    mounted = {mount["Destination"]: "" for mount in each.unnamed_volumes} | dict(own)
+    mounted = {mount["Destination"]: "" for mount in each.mounts} | dict(own)
     for volume in volumes:
         had = {place: source for place, source in held.items() if Path(source).is_relative_to(volume)}
         wrong = [place for place, source in had.items() if mounted.get(place, source) != source]
@@ -78,14 +78,21 @@ def compare(
 
 
 def judge_declared(found: Sequence[Facts], points: Points, filled: Collection[str], now: float) -> Verdict | None:
-    """An image's VOLUME says where its data lies. Find a container that has a service's volume at none of those paths,
-    as after a slip in the target of a bind, and has files there in an unnamed volume. `filled` are the unnamed volumes
-    with files. Returns None if it is too early."""
+    """An image's VOLUME says where its data lies. Find a container that has something else at such a path, and a
+    service's volume at a stray path, as after a slip in a bind. That something is a folder around the service's path,
+    or an unnamed volume with files, as listed in `filled`. Returns None if it is too early."""
     verdict: Verdict | None = Verdict()
     for each in found:
-        for mount in in_doubt(each, shown := points.get(each.container, {})):
+        shown, targets = points.get(each.container, {}), {str(Path(one["Destination"])): one for one in each.mounts}
+        folders = [at for at, one in targets.items() if at in each.declared and one.get("RW") and not one.get("Name")]
+        # A volume that shows without a mount of its own has come along with a folder around it.
+        for point in (one for one in _strays(each, shown) if one not in targets):
+            if place := next((one for one in folders if _is_in(point, [one])), ""):
+                text = f"the container {each.name} has a folder of this host at {place}, and volume {shown[point]} only"
+                return Verdict(f"{text} at {point}{_cure(each, place)}")
+        for mount in in_doubt(each, shown):
             if mount["Name"] in filled:
-                place, point = mount["Destination"], min(shown)
+                place, point = mount["Destination"], min(_strays(each, shown))
                 text = f"the container {each.name} mounts volume {shown[point]} at {point}, but has files in an unnamed"
                 return Verdict(f"{text} volume at {place}{_cure(each, place)}, or name that volume", each.is_removed)
             verdict = None if abs(now - each.started) < FILLING_SECONDS else verdict
@@ -94,9 +101,15 @@ def judge_declared(found: Sequence[Facts], points: Points, filled: Collection[st
 
 def in_doubt(each: Facts, shown: Collection[str]) -> list[Mapping[str, Any]]:
     """Return the unnamed volumes that may have data in place of the service's volumes, which are at `shown`."""
-    if not shown or any(_is_in(place, shown) for place in each.declared):
+    if not _strays(each, shown):
         return []
     return [mount for mount in each.unnamed_volumes if not _is_in(mount["Destination"], _SCRATCH)]
+
+
+def _strays(each: Facts, shown: Collection[str]) -> list[str]:
+    """Return the mount points in `shown` that don't cover a VOLUME of the image, and don't lie in one that does."""
+    covering = [point for point in shown if any(_is_in(place, [point]) for place in each.declared)]
+    return [point for point in shown if not _is_in(point, covering)]
 
 
 def _is_in(place: str, folders: Collection[str]) -> bool:
