@@ -7,7 +7,7 @@ import os
 import re
 import shlex
 import shutil
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
 from volstore.linux.process import cgroups
@@ -18,6 +18,7 @@ from volstore.run.service import Service
 _SOURCE = re.compile(r"(?:^| )(?:-[ditPq]*v[ =]?|--volume[ =]|--mount[ =](?:\S*,)?(?:src|source)=)([\w.-]+)")
 _NAME = re.compile(r" --name[ =](\S+)")
 _POLICY = re.compile(r" --restart[ =](always|unless-stopped|on-failure)")
+_SECRET = re.compile(r"\b([A-Z_]*(?:PASSWORD|PASSWD|SECRET|SECRET_KEY|TOKEN))=(?![\s$]|[\"']\$|$)")
 _VERB = r"\b(?:run|start|(?<!network )(?<!volume )create|compose)"
 _STARTS = re.compile(rf"(?<![\w.-])(docker|podman)(?:-compose|[\s\"'}}].*?{_VERB})\b", re.I)
 _MOST_SCRIPTS, _LONGEST_SCRIPT = 16, 1 << 16
@@ -44,6 +45,25 @@ def without_unsafe_policy(command: Sequence[str], volumes: Collection[str]) -> S
     if not _POLICY.search(options) or (_NAME.search(options) and not volume_named_in(command, volumes)):
         return command
     return with_option(command, "--restart=no")
+
+
+def doubts_about(service: Service) -> Iterator[str]:
+    """Describe what a unit with this command line would do against its owner's likely wishes."""
+    if secret := _SECRET.search(" ".join(service.command)):
+        yield f"every user of this host can read {secret[1]} in the command line: pass it in a file, as with --env-file"
+    if not (words := _before_image(service.command)):
+        return
+    options, is_podman = " ".join(words), Path(words[0]).name == "podman"
+    # A killed podman leaves its container behind in spite of --rm.
+    cure = "--replace" if is_podman else "--rm"
+    if (name := _NAME.search(options)) and not {cure, f"{cure}=true"} & set(words):
+        cure += " in place of --restart" if _POLICY.search(options) and not is_podman else ""
+        yield f"a later start on this host fails if the name {name[1]} is still taken by this container: add {cure}"
+    if service.may_differ:
+        yield (
+            "with --may-differ, this host also serves if its container has another folder or path than the last "
+            "holder's, which may be empty: check the mounts, and try a move"
+        )
 
 
 def with_option(command: Sequence[str], option: str) -> Sequence[str]:

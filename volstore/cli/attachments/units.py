@@ -57,6 +57,7 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
     command to update the unit. A service that runs on this host isn't restarted, and takes the new command line up
     when it has moved or was stopped.
     """
+    from volstore.run.clients import doubts_about
     from volstore.run.images import named_in, pull_missing
     from volstore.setup.services import program_for_units
 
@@ -75,6 +76,8 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
                 f"Error: another unit or a shell runs the service {service.volume} on this host. Stop and disable that "
                 "unit first, which moves the service to a standby"
             )
+        for doubt in doubts_about(service):
+            complain(f"Warning: {doubt}")
         if why := pull_missing(service):
             complain(f"Warning: this host may lack images of the service, because {why}")
         if service.compose and unit.lacks_variables():
