@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from volstore.cli import main
+from volstore.cli.attachments import fstab
 from volstore.cli.attachments.fstab import read_options
+from volstore.linux.mounts import mount_points
 from volstore.linux.mounts.mount_points import written_options
 
 
@@ -54,3 +57,23 @@ def test_a_fake_mount_asks_nobody(tmp_path: Path) -> None:
     arguments = ["-s", "-f", "-n", "-v", "-o", f"rw,socket={tmp_path}/none"]
     assert main(["node", "mount-helper", "db1", str(tmp_path), *arguments]) == 0
     assert main(["node", "mount-helper", "db1", str(tmp_path / "missing"), *arguments]) == 32
+
+
+@pytest.mark.parametrize(("options", "warns"), [("defaults", True), ("nofail,_netdev", False)])
+@pytest.mark.parametrize(
+    ("name", "text"), [("fstab", "db {} volstore {} 0 0"), ("db.mount", "[Mount]\nType=volstore\nWhere={}\nOptions={}")]
+)
+def test_a_mount_without_netdev_gets_a_warning(tmp_path, monkeypatch, capsys, name, text, options, warns):
+    (tmp_path / name).write_text(text.format(tmp_path, options))
+    lacking = partial(mount_points.lacking_netdev, fstab=tmp_path / "fstab", unit_directories=[tmp_path])
+    monkeypatch.setattr(mount_points, "lacking_netdev", lacking)
+    assert main(["node", "mount-helper", "--fake", "db", str(tmp_path)]) == 0
+    assert (f"lacks _netdev in {tmp_path / name}" in capsys.readouterr().err) is warns
+
+
+def test_the_node_agents_warning_reaches_the_user(tmp_path, monkeypatch, capsys):
+    said = [{"Kind": "warning", "Text": "volume db is created empty"}, {"Done": "/volume"}]
+    monkeypatch.setattr(fstab, "ask", lambda *request, tells: said)
+    monkeypatch.setattr(fstab, "_is_mounted", lambda path: True)
+    assert main(["node", "mount-helper", "db", str(tmp_path)]) == 0
+    assert capsys.readouterr().err == "Warning: volume db is created empty\n"

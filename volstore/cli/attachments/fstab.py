@@ -138,6 +138,8 @@ def _hold(socket_path: Path, request: dict[str, Any]) -> str:
                     return str(line["Done"])
                 if line["Kind"] == "waits":
                     complain(f"waits: {line['Text']}")
+                elif line["Kind"] == "warning":
+                    complain(f"Warning: {line['Text']}")
         except NoAgent as error:
             heard = time.monotonic() if error.broke_off else heard
             if time.monotonic() >= min(heard + patience, began + request["Wait"]):
@@ -237,6 +239,11 @@ def mount_helper(
         if read.own.keys() & {"class", "snapshot", "clone"}:
             read = read_options(",".join([*_dropped_by_mount(source, path), *options]), sloppy=sloppy)
         request = _request(source, path, read)
+        for file in mount_points.lacking_netdev(path):
+            complain(
+                f"Warning: {path} lacks _netdev in {file}, so the next boot tries it before the node agent runs, and "
+                "may end in emergency mode: add _netdev,nofail to its options, and run systemctl daemon-reload"
+            )
         if not fake:
             _mount(Path(read.own.get("socket", socket_path)), request, read.flags, unrecorded=unrecorded)
     except (click.ClickException, OSError) as error:

@@ -19,7 +19,7 @@ AUTOMOUNT = "autofs"
 taken."""
 FSTAB = Path("/etc/fstab")
 UNIT_DIRECTORIES = tuple(Path(top, "systemd/system") for top in ("/etc", "/run", "/usr/local/lib", "/usr/lib"))
-_SETTING = re.compile(rb"^[ \t]*(Type|Where)[ \t]*=[ \t]*(.*?)\s*$", re.MULTILINE)
+_SETTING = re.compile(rb"^[ \t]*(Type|Where|Options)[ \t]*=[ \t]*(.*?)\s*$", re.MULTILINE)
 
 
 def configured(fstab: Path = FSTAB, unit_directories: Iterable[Path] = UNIT_DIRECTORIES) -> set[str]:
@@ -27,9 +27,20 @@ def configured(fstab: Path = FSTAB, unit_directories: Iterable[Path] = UNIT_DIRE
 
     The mount points themselves aren't touched: their file systems may be dead, or a look may trigger an automount.
     """
+    return {path for path, _, _ in _entries(fstab, unit_directories)}
+
+
+def lacking_netdev(path: str, fstab: Path = FSTAB, unit_directories: Iterable[Path] = UNIT_DIRECTORIES) -> list[Path]:
+    """Return the files that mount a volume at this path without the option _netdev, and so too early in a boot."""
+    entries = _entries(fstab, unit_directories)
+    return [file for point, options, file in entries if point == path and "_netdev" not in options.split(",")]
+
+
+def _entries(fstab: Path, unit_directories: Iterable[Path]) -> list[tuple[str, str, Path]]:
+    """Return the mount point, the options and the file of each of volstore's lines and mount units."""
     units = (file for directory in unit_directories for file in directory.glob("*.mount"))
-    paths = (*(path for _, path, _ in _of_fstab(fstab)), *_of_units(units))
-    return {_resolved(path) for path in paths if path.startswith("/")}
+    entries = (*((path, options, fstab) for _, path, options in _of_fstab(fstab)), *_of_units(units))
+    return [(_resolved(path), options, file) for path, options, file in entries if path.startswith("/")]
 
 
 def written_options(source: str, path: str, command: Sequence[str], fstab: Path = FSTAB) -> list[str]:
@@ -60,8 +71,9 @@ def _of_fstab(file: Path) -> Iterator[tuple[str, str, str]]:
             yield plain(fields[0]), plain(fields[1]), plain(b"".join(fields[3:4]))
 
 
-def _of_units(files: Iterable[Path]) -> Iterator[str]:
+def _of_units(files: Iterable[Path]) -> Iterator[tuple[str, str, Path]]:
     for file in files:
         settings = dict(_SETTING.findall(_content(file)))
         if settings.get(b"Type") == b"volstore":
-            yield os.fsdecode(settings.get(b"Where", b"")).replace("%%", "%")
+            where, options = (os.fsdecode(settings.get(key, b"")) for key in (b"Where", b"Options"))
+            yield where.replace("%%", "%"), options, file
