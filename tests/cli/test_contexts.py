@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import json
+import os
 import stat
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from tests.cli.conftest import Cli, write
 from tests.cli.recorded import RecordedServer
+from volstore.cli_common import contexts
+from volstore.cli_common.output import Failed
+from volstore.client import Connection
 
 FILE = Path("config/volstore/contexts.json")
 
@@ -74,6 +79,39 @@ async def test_a_context_that_a_flag_names_counts_more_than_variables(
     monkeypatch.setenv("VOLSTORE_TOKEN", "of another cluster")
     assert await asked(server, cli, "-context=prod") == ("/v1/namespaces", "hunter2")
     assert await asked(server, cli, "-context=prod", "-token=mine") == ("/v1/namespaces", "mine")
+
+
+async def test_a_named_contexts_token_goes_to_another_address_only_with_a_warning(
+    server: RecordedServer, cli: Cli
+) -> None:
+    await cli("context", "set", "prod", f"-address=http://127.0.0.1:1,{server.url}", "-token=hunter2")
+    await cli("context", "set", "dev", "-address=http://127.0.0.1:1", "-token=hunter2")
+    for flags, warns in ((["-context=prod"], False), (["-context=dev"], True), (["-context=dev", "-token=t"], False)):
+        server.will_answer("GET", "/v1/namespaces", json=[])
+        done = await cli("namespace", "list", f"-address={server.url}", *flags)
+        assert (done.code, f'the token of the context "dev" goes to {server.url}' in done.stderr) == (0, warns)
+
+
+def test_only_the_contexts_own_authority_proves_that_another_address_is_of_its_cluster() -> None:
+    pinned = Connection("https://s1:4646", "hunter2", cacert="/ca.pem")
+    other = replace(pinned, address="https://s2:4646")
+    assert contexts.check_destination("prod", pinned, other) == ""
+    assert contexts.check_destination("prod", pinned, replace(other, skip_verify="true"))
+    assert contexts.check_destination("prod", pinned, replace(other, cacert="/other.pem"))
+    assert contexts.check_destination("prod", replace(pinned, cacert=""), replace(other, cacert=""))
+    assert contexts.check_destination("prod", pinned, replace(other, address="localhost"))
+    with pytest.raises(Failed, match="would go to http://s2:4646 without TLS, so nothing was sent"):
+        contexts.check_destination("prod", pinned, replace(other, address="s2"))
+
+
+async def test_a_nodes_context_has_the_servers_of_which_its_agent_has_learnt(server: RecordedServer, cli: Cli) -> None:
+    os.mkdir("node")  # noqa: PTH102
+    write("node/token", "hunter2\n")
+    write("node/servers", f"{server.url}\n")
+    await cli("context", "set", "node-123456", "-address=http://127.0.0.1:1", "-ca-cert=ca.pem", "-token=hunter2")
+    assert await asked(server, cli) == ("/v1/namespaces", "hunter2")
+    await cli("context", "set", "node-123456", "-token=of-another-cluster")
+    assert contexts.in_use({}, {})["address"] == "http://127.0.0.1:1"
 
 
 async def test_contexts_are_shown_changed_and_forgotten(cli: Cli) -> None:

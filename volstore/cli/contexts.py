@@ -30,6 +30,7 @@ def context() -> None:
       4. the context in use: that of VOLSTORE_CONTEXT, or of `context use`
 
     Where a flag or a variable names a server, the context in use doesn't count: its token goes to no other cluster.
+    With both --context and --address, a command warns unless TLS proves that the server is of the context's cluster.
 
     Contexts are in ~/.config/volstore/contexts.json ($XDG_CONFIG_HOME), which only you can read.
     """

@@ -392,7 +392,7 @@ def connected(function: Callable[..., Any]) -> Callable[..., Any]:
 
     @functools.wraps(function)
     def command(*args: Any, **kwargs: Any) -> Any:
-        client = SyncClient(_connection(kwargs), warn=show_warnings)
+        client = SyncClient(_connection(kwargs, complain), warn=show_warnings)
         for name in (*_FIELDS, "context", "no_color"):
             del kwargs[name]
         return function(*args, client=client, **kwargs)
@@ -405,12 +405,16 @@ def connected(function: Callable[..., Any]) -> Callable[..., Any]:
     return connection_options(with_context(with_color(forced(command))))
 
 
-def _connection(given: Mapping[str, Any]) -> Connection:
+def _connection(given: Mapping[str, Any], warn: Callable[[str], None] = lambda text: None) -> Connection:
     """Build the connection from the options of `connected`, the environment, and the context in use. Raises BadAddress
     and Failed."""
-    if name := given.get("context"):
-        given = contexts.load().find(name) | {option: value for option, value in given.items() if value}
-    return from_environment(os.environ, given, contexts.in_use(os.environ, given))
+    if not (name := given.get("context")):
+        return from_environment(os.environ, given, contexts.in_use(os.environ, given))
+    context = contexts.with_learnt_servers(contexts.load().find(name))
+    connection = from_environment(os.environ, context | {option: value for option, value in given.items() if value})
+    if warning := contexts.check_destination(name, Connection(**context), connection):
+        warn(f"Warning: {warning}")
+    return connection
 
 
 def reading(function: Callable[..., Any]) -> Callable[..., Any]:

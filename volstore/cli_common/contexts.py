@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -13,10 +14,13 @@ from typing import Any
 
 from volstore.cli_common.output import Failed, write_private
 from volstore.client import Connection
+from volstore.client.connection import servers_of
 
 FIELDS = tuple(Connection.__dataclass_fields__)
 VERSION = 1
 """This is the version of the file's layout. A file that names no version has version 1."""
+_SETTINGS, _NODE_STATE = Path("/etc/volstore"), Path("/var/lib/volstore/node")
+_LOOPBACK = re.compile(r"http://(localhost|127(\.\d+){3}|\[::1\]):")
 
 
 @dataclass(slots=True)
@@ -47,7 +51,43 @@ def in_use(environ: Mapping[str, str], given: Mapping[str, str | None]) -> dict[
         return {}
     contexts = load()
     name = environ.get("VOLSTORE_CONTEXT") or contexts.current
-    return contexts.find(name) if name else {}
+    return with_learnt_servers(contexts.find(name)) if name else {}
+
+
+def with_learnt_servers(context: dict[str, str]) -> dict[str, str]:
+    """If `volstore setup node` has made the context, add the servers of which the node agent has learnt since. The
+    context's own servers may all have been replaced."""
+    folder = Path(context.get("cacert", "")).parent
+    state = _NODE_STATE if folder == _SETTINGS else folder / "node"  # `setup --dir` has everything in one folder.
+    with suppress(OSError, ValueError):  # This machine is no node, or the user may not read the node's files.
+        if folder.is_absolute() and (state / "token").read_text().strip() == context.get("token"):
+            learnt = (state / "servers").read_text().replace(",", " ").split()
+            return context | {"address": ",".join(dict.fromkeys([*context["address"].split(","), *learnt]))}
+    return context
+
+
+def check_destination(name: str, context: Connection, used: Connection) -> str:
+    """Return a warning if `used` takes the context's token to a server that may not be of the context's cluster. Raises
+    Failed if a token that has travelled only under TLS would cross the network in clear text, and BadAddress."""
+    if not context.token or used.token != context.token:
+        return ""
+    own = servers_of(context.address)
+    # Only a server of the context's own authority can complete a handshake, which precedes the token.
+    is_pinned = (context.cacert or context.capath) and (used.cacert, used.capath) == (context.cacert, context.capath)
+    others = [url for url in servers_of(used.address) if url not in own]
+    doubtful = [url for url in others if not (url.startswith("https:") and is_pinned and used.verifies)]
+    exposed = [url for url in doubtful if url.startswith("http:") and not _LOOPBACK.match(url)]
+    if exposed and all(url.startswith("https:") for url in own):
+        raise Failed(
+            f'Error: the token of the context "{name}" would go to {exposed[0]} without TLS, so nothing was sent: '
+            "write https:// in the address, or leave --context out"
+        )
+    if doubtful:
+        return (
+            f'the token of the context "{name}" goes to {doubtful[0]}, which is no server of that context. If that is '
+            "another cluster's server, replace the token"
+        )
+    return ""
 
 
 def path() -> Path:
