@@ -2,32 +2,59 @@
 
 import re
 import shlex
+import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
 import pytest
 
 from tests.csi.world import needs_root
+from tests.process.builds import OLDER_RELEASES
 from tests.process.sites import a_site, node_body
+from tests.releases.trees import check_out
 from volstore.cli.operator import host_restart
 from volstore.cli_common.output import Failed
+from volstore.client import Unreachable
 from volstore.setup.members import without
 from volstore.setup.services import Processes
 
 
-@pytest.fixture(scope="module")
-def site():
-    with a_site() as site:
+@contextmanager
+def three_servers(**variables):
+    with a_site(**variables) as site:
         site.done(*site.server("s1"))
         for name in ("s2", "s3"):
             site.done(*site.server(name, "--join", site.token("server")), on=name)
         yield site
 
 
+@pytest.fixture(scope="module")
+def site():
+    with three_servers() as site:
+        yield site
+
+
+@pytest.fixture
+def older_site(tmp_path):
+    """Its servers run the previous release until they are restarted."""
+    with three_servers(PYTHONPATH=str(check_out(OLDER_RELEASES[-1], tmp_path, "volstore", "cluster"))) as site:
+        del site.variables["PYTHONPATH"]
+        yield site
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_servers_that_are_upgraded_at_once_restart_in_turn(site):
-    alone = threading.Lock()
+def test_servers_that_are_upgraded_at_once_restart_in_turn(older_site, monkeypatch):
+    site, alone = older_site, threading.Lock()
+    ahead, failures = host_restart._ahead, [Unreachable("it is restarting")]
+
+    def fails_once(client, place):
+        if place["Name"].endswith("s2") and failures:
+            raise failures.pop()
+        return ahead(client, place)
+
+    monkeypatch.setattr(host_restart, "_ahead", fails_once)
 
     def upgrade(name):
         def restart():
@@ -58,6 +85,17 @@ def test_the_name_of_another_node_is_refused_before_there_is_a_server(site):
     assert not (site.folder / "taken/volstore.toml").exists()
     assert "setup node --join" in site.done("node", "replace", "taken")
     assert [token for token in site.client().get("/v1/acl/tokens") if "taken" in token["Name"]] == []
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_a_server_that_has_lost_its_disk_joins_again_after_server_remove(site):
+    site.kill("s2")
+    shutil.rmtree(site.folder / "s2/data")
+    (site.folder / "s2/volstore.toml").unlink()
+    site.done("server", "remove", "s2")
+    site.done(*site.server("s2", "--join", site.token("server")), on="s2")
+    assert "s2" in site.done("server", "members", on="s2")
 
 
 @pytest.mark.slow

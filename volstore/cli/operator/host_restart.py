@@ -114,18 +114,23 @@ def _leave(client: SyncClient, place: dict[str, object]) -> None:
 
 
 def _why_not_back(client: SyncClient, name: str, before: float | None) -> str:
-    try:
-        health = client.get("/v1/operator/health")
-    except ClientError as error:
-        return str(error)
+    health = client.get("/v1/operator/health")
     is_old_process = before is not None and started_at(health, name) == before
     return f"{name} still runs as before" if is_old_process else risk_of_restarting(health, "", [name])
 
 
 def _wait(why_not: Callable[[], str], seconds: float) -> str:
-    """Wait until `why_not` returns "". If the time runs out, return its last reason."""
+    """Wait until `why_not` returns "". If the time runs out, return its last reason. A failed request is a reason too,
+    because the server that was asked may just be restarting."""
+
+    def ask() -> str:
+        try:
+            return why_not()
+        except ClientError as error:
+            return str(error)
+
     began, said = time.monotonic(), ""
-    while (why := why_not()) and (waited := time.monotonic() - began) < seconds:
+    while (why := ask()) and (waited := time.monotonic() - began) < seconds:
         if why != said and waited > _SAFE_SECONDS:
             complain(f"Waiting: {why}")
             said = why
