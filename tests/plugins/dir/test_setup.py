@@ -3,7 +3,7 @@
 import pytest
 
 from volstore.plugins.dir import nfs
-from volstore.plugins.dir.setup import show_nfs_version
+from volstore.plugins.dir.setup import show_nfs_version, warn_if_open
 
 
 @pytest.mark.parametrize(
@@ -22,3 +22,10 @@ def test_the_version_is_shown_with_what_it_means_for_locks(tmp_path, monkeypatch
     printed = capsys.readouterr()
     assert said in (printed.err if warns else printed.out)
     assert printed.err.startswith("Warning") == warns
+
+
+@pytest.mark.parametrize(("mode", "warns"), [(0o755, True), (0o700, False)])
+def test_an_export_that_all_users_can_enter_gets_a_warning(tmp_path, capsys, mode, warns):
+    tmp_path.chmod(mode)
+    warn_if_open("nas:/x", tmp_path)
+    assert ("can enter nas:/x" in capsys.readouterr().err) is warns

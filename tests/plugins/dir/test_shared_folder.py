@@ -2,10 +2,13 @@
 
 import asyncio
 import os
+import re
 import shutil
 import socket
 import stat
+import subprocess
 import threading
+from pathlib import Path
 
 import pytest
 
@@ -77,6 +80,21 @@ def test_a_local_folder_is_not_made_in_the_mount_point_of_its_disk(folder, tmp_p
 
     (folder / "volumes/db1").mkdir(parents=True)
     local_folder.prepare(folder / "volumes")  # Volumes that are there are served, whatever /etc/fstab says.
+
+
+@needs_root
+def test_a_local_folder_waits_for_a_disk_that_fstab_does_not_list(folder, tmp_path):
+    local_folder.prepare(folder, tmp_path)
+    subprocess.run(["mount", "-t", "tmpfs", "disk", folder], check=True)
+    try:
+        local_folder.prepare(folder, tmp_path)
+    finally:
+        subprocess.run(["umount", folder], check=True)
+    (folder / identity.FILE).touch()  # as when the volumes have moved to the disk after the setup
+    with pytest.raises(OSError, match=f"nothing is mounted at {folder}, where") as refused:
+        local_folder.prepare(folder, tmp_path)
+    Path(re.search(r"or delete (\S+)", str(refused.value))[1]).unlink()
+    local_folder.prepare(folder, tmp_path)
 
 
 @needs_root

@@ -7,6 +7,7 @@ have.
 from __future__ import annotations
 
 import re
+import stat
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -57,7 +58,8 @@ def left_behind(machine: Machine) -> list[Path]:
     a real machine, systemd removes the socket of a shared folder's plugin."""
     shared = machine.etc.glob("shared-*.toml") if machine.directory is not None else ()
     ids = ["dir", *(file.stem.removeprefix("shared-") for file in shared)]
-    return [path for plugin_id in ids for path in machine.run.glob(f"plugins/{plugin_id}/csi.sock*")]
+    sockets = [path for plugin_id in ids for path in machine.run.glob(f"plugins/{plugin_id}/csi.sock*")]
+    return sockets if machine.directory is not None else [*sockets, local_folder.STATE]
 
 
 def stopping_steps(machine: Machine) -> list[Step]:
@@ -95,7 +97,7 @@ class LocalStorage:
 
     def check(self) -> None:
         try:
-            local_folder.check_disk_is_mounted(self._directory)
+            local_folder.check_disk_is_mounted(self._directory, None if self._machine.directory else local_folder.STATE)
         except OSError as error:
             raise Failed(f"Error: {error.filename}: {error.strerror}") from None
 
@@ -131,6 +133,8 @@ class SharedStorage:
             if not self._export and not folder_id:
                 self._check_new_directory()
             self._check_root_may_write(folder)
+            if self._export:
+                warn_if_open(self._export, folder)
             holder = mountinfo.read().holding(str(folder))
             if holder is not None and holder.fs_type in mountinfo.NFS_TYPES:
                 show_nfs_version(self._label, nfs.mount_options(holder.point))
@@ -204,6 +208,15 @@ class SharedStorage:
             yield self._directory
         except OSError as error:
             raise Failed(f"Error: {self._label} can't be used: {error.strerror}") from None
+
+
+def warn_if_open(export: str, folder: Path) -> None:
+    """The plugin leaves an export's mode alone, because the directory belongs to the NFS server's owner."""
+    if folder.stat().st_mode & stat.S_IXOTH:
+        complain(
+            f"Warning: all users of the NFS server can enter {export}, and so reach the volumes' files: run "
+            "`chmod 700` on that directory there"
+        )
 
 
 def show_nfs_version(label: str, options: Mapping[str, str]) -> None:

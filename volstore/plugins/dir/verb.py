@@ -136,7 +136,8 @@ def verb(directory: Path, socket_path: Path, node_id: str | None, shared: bool, 
             folder = SharedFolder(directory, id=folder_id, export=export)
             plugin = DirPlugin(directory, node_id or socket.gethostname(), shared=folder)
         else:
-            local_folder.prepare(directory)
+            state = os.environ.get("STATE_DIRECTORY", "").partition(":")[0]  # systemd sets this variable.
+            local_folder.prepare(directory, Path(state) if state else None)
             plugin = DirPlugin(directory, node_id or identity.node_id(directory))
         socket_path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
         asyncio.run(_serve(plugin, directory, socket_path))
