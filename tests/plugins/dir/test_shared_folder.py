@@ -234,3 +234,11 @@ def test_an_export_has_one_spelling(given, plain):
 def test_what_is_no_export_is_refused(given):
     with pytest.raises(ValueError, match="no NFS export"):
         nfs.parse_export(given)
+
+
+async def test_a_local_folder_that_is_served_as_shared_gets_a_warning(folder, caplog):
+    await host(folder)["Probe"]({})
+    assert "was a local folder" not in caplog.text
+    identity.node_id(folder)
+    await host(folder)["Probe"]({})
+    assert "was a local folder" in caplog.text

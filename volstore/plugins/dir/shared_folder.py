@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import os
 import secrets
 import shutil
@@ -17,7 +18,9 @@ from pathlib import Path
 
 from volstore.csi.serving import Refusal
 from volstore.linux.mounts import mountinfo
-from volstore.plugins.dir import files, nfs
+from volstore.plugins.dir import files, identity, nfs
+
+log = logging.getLogger(__name__)
 
 MARKER = ".volstore"
 """A directory in the folder, whose file `id` tells this folder from every other one, and from an empty mount point."""
@@ -112,6 +115,8 @@ class SharedFolder:
         if not self._is_closed_to_others and not self.export:
             files.close_to_others(self.path)
             self._is_closed_to_others = True
+            if not self.id and files.found_at(self.path / identity.FILE):
+                log.warning("Warning: %s was a local folder: no node can mount its volumes with --shared", self.path)
 
     def _why_wrong(self) -> str:
         if self.id:
