@@ -17,8 +17,7 @@ volstore keys create data.keys; volstore keys create backup.keys
 volstore tls revoke --ca-key /var/lib/volstore/tls/ca-key.pem 1234
 chown volstore: data.keys backup.keys crl.pem
 runuser -u volstore -- volstore operator encrypt --encryption-key-file data.keys /var/lib/volstore/data
-install -d -m 777 /srv/shared/backups /etc/systemd/system/volstore.service.d
-printf '[Service]\\nReadWritePaths=/srv/shared/backups\\n' > /etc/systemd/system/volstore.service.d/own.conf
+install -d -m 777 /srv/shared/backups
 cat >> volstore.toml <<END
 encryption_key_file = "/etc/volstore/data.keys"
 backup_key_file = "/etc/volstore/backup.keys"
@@ -28,7 +27,7 @@ audit_file = "/var/log/volstore/audit.jsonl"
 audit_enforce = true
 metrics_require_token = true
 END
-systemctl daemon-reload; systemctl start volstore
+volstore setup server
 """
 _STATE = """
 find /etc /var/lib /var/lib/volstore /var/log /usr/sbin /root/.config /run -xdev -ipath '*volstore*' 2>/dev/null | sort

@@ -30,6 +30,10 @@ def test_four_commands_lead_to_a_container_with_a_volume(lab):
         docker.result()
         both.result()
 
+    assert h1.sh("systemctl show -P MemoryMin system.slice") == f"{128 << 20}\n"
+    h1.sh("systemctl restart docker")
+    until(lambda: "volstore" in h1.sh("docker info --format '{{.Plugins.Volume}}'"), "Swarm would see the driver")
+
     typed(s2, _CLASS)
     written = h1.container(
         "docker", "--volume-driver=volstore", "-v", "db1:/data", "bb", "sh", "-c", "echo hi >/data/f"
@@ -39,6 +43,15 @@ def test_four_commands_lead_to_a_container_with_a_volume(lab):
     assert "db1" in typed(h1, "volstore volume status")
     assert "Permission denied" in h1.run("unset VOLSTORE_ADDR; volstore acl token list").stdout
     assert "Wrote" not in typed(s3, as_server)
+
+    # The plugin doesn't start without its disk, although /etc/fstab doesn't list that.
+    h1.sh("cd /var/lib/volstore; mount --bind volumes volumes; systemctl restart volstore-dir")
+    until(
+        lambda: "/volumes" in h1.run("cat /var/lib/volstore-dir/.mount-point").stdout, "the plugin has noted its disk"
+    )
+    h1.sh("systemctl stop volstore-dir; umount /var/lib/volstore/volumes; systemctl start volstore-dir")
+    until(lambda: "where the volumes' disk was" in h1.journal("volstore-dir"), "the plugin waits")
+    h1.sh("rm /var/lib/volstore-dir/.mount-point")
 
     # The timer's unit needs no settings, whether the package or setup has installed it.
     for server in (s1, s3):
@@ -57,3 +70,30 @@ def test_four_commands_lead_to_a_container_with_a_volume(lab):
     assert typed(h1, "volstore run db1 /srv/db -- cat /srv/db/f 2>/dev/null") == "hi\n"
     for host in (s2, s3, h1):
         assert host.sh("systemctl --failed --no-legend") == ""
+
+
+_TUNNEL = """\
+import fcntl, os, struct, time
+fcntl.ioctl(os.open("/dev/net/tun", os.O_RDWR), 0x400454CA, struct.pack("16sH", b"tun0", 1))  # TUNSETIFF, IFF_TUN
+os.system("ip address add 10.99.0.1/24 dev tun0")
+time.sleep(600)
+"""
+_ORDER = """/opt/volstore/bin/python -c '
+from volstore.plugins.replicated import tunnel
+tunnel.stop_agent_before_tunnel(tunnel.Machine(None), "10.99.0.1")' """
+
+
+def test_the_node_agent_stops_before_the_tunnel_of_the_copies(lab):
+    """The lab has no DRBD, so this calls that step of `setup node --replicated` alone."""
+    host = lab.host("h1")
+    host.write("/root/tunnel.py", _TUNNEL)
+    unit = "[Unit]\nAfter={}\n[Service]\nExecStart=/opt/volstore/bin/python /root/tunnel.py\n"
+    host.write("/etc/systemd/system/vpn.service", unit.format("volstore-holds.service"))
+    host.sh("test -e /dev/net/tun || { mkdir -p /dev/net; mknod /dev/net/tun c 10 200; }; systemctl start vpn")
+    until(lambda: "10.99.0.1" in host.sh("ip -br address"), "the tunnel is up")
+    assert "vpn.service starts after it" in host.sh(_ORDER)
+
+    host.write("/etc/systemd/system/vpn.service", unit.format("network.target"))
+    assert "Wrote" in host.sh(_ORDER)
+    assert "vpn.service" in host.sh("systemctl show -P After volstore-node").split()
+    assert host.sh(_ORDER) == ""

@@ -45,7 +45,15 @@ def check_cluster(machine: Machine, token: JoinToken | None) -> None:
         and paths.exists(machine.ca)
         and token.pin not in map(fingerprint, read_certificates(machine.ca))
     ):
-        raise Failed(f"Error: this machine belongs to another cluster: the token's authority is not in {machine.ca}")
+        cure = (
+            "To start over, run `volstore setup remove`"
+            if paths.exists(machine.etc / "volstore.toml")
+            else "To start over, run `volstore setup remove`. If this node's cluster is lost, and the token's cluster "
+            "was restored from its backup, delete that file instead, and repeat this command"
+        )
+        raise Failed(
+            f"Error: this machine belongs to another cluster: the token's authority is not in {machine.ca}. {cure}"
+        )
 
 
 def join(token: JoinToken, body: Mapping[str, str]) -> tuple[bytes, Any]:
@@ -147,7 +155,10 @@ def keep_context(machine: Machine, role: str, addresses: Iterable[str], secret: 
         known.named[name] = {"address": ",".join(dict.fromkeys(addresses)), "token": secret, "cacert": str(machine.ca)}
         # If somebody has wiped the machine by hand, the current context may still point to the earlier cluster.
         in_use = known.named.get(known.current, {})
-        is_outdated = is_of_setup(machine, known.current, in_use) and not _works_here(machine, in_use)
+        # A node's context also has another name than this cluster's if the node begins to rebuild its lost cluster.
+        is_outdated = is_of_setup(machine, known.current, in_use) and (
+            not _works_here(machine, in_use) or (role == "server" and known.current.startswith("node-"))
+        )
         if is_outdated or known.current in ("", f"node-{cluster}"):
             known.current = name
         contexts.save(known)

@@ -103,6 +103,7 @@ class NodeSetup:
             has_only_grown = bool(self._storages) and all(storage.has_only_grown for storage in self._storages)
             self._services.start(self._agent, again=has_joined or changed is not None or not has_only_grown)
             wait_for(self._services, self._agent, lambda: _why_unregistered(settings))
+            self._services.adjust_host()
             keep_context(self._machine, "node", self._servers(), secret_in(self._secret))
             for storage in self._storages:
                 wait_for(self._services, storage.service, partial(_why_unhealthy, settings, storage.plugin_id))

@@ -28,7 +28,7 @@ from volstore import shipped
 from volstore.cli_common.output import Failed, complain, echo
 from volstore.common.private_files import replace_private
 from volstore.linux.process.proc_stat import life_of, parse_life
-from volstore.setup.machine import Machine
+from volstore.setup.machine import Machine, show_plan
 
 USER = "volstore"
 WAIT_SECONDS = 180.0
@@ -51,6 +51,19 @@ its files by this line."""
 _HIDDEN = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
 """The sandbox of a server's unit hides these directories from the server."""
 _SANDBOXED = ("volstore.service", "volstore-backup.service")
+_RUNNING = ("--no-legend", "--state=running")
+# The number lets a later `systemctl set-property` win, whose file begins with 50.
+_MEMORY = (
+    UNITS / "system.slice.d/10-volstore.conf",
+    "# The node agent's MemoryMin takes effect only if its slice has one too.\n[Slice]\nMemoryMin=128M\n",
+)
+_LOAD_DRIVER = "systemd-run --no-block --quiet --collect docker --host unix:///run/docker.sock volume ls --quiet"
+_DOCKER = (
+    UNITS / "docker.service.d/volstore.conf",
+    "# Swarm places a service only where Docker has loaded its volume's driver, as Docker does to list volumes.\n"
+    f"# Docker's start doesn't wait for the list, because volstore's servers may be away.\n"
+    f"[Service]\nExecStartPost=-{_LOAD_DRIVER}\n",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,8 +100,12 @@ class Services(Protocol):
     def log(self, service: Service) -> str:
         """Say where the user finds the service's log."""
 
-    def let_server_write(self, directory: Path) -> None:
-        """Allow the server to write to a directory outside of its sandbox."""
+    def let_server_write(self, directory: Path) -> bool:
+        """Allow the server to write to a directory outside of its sandbox, from its next start on. Returns whether
+        anything had to change."""
+
+    def adjust_host(self) -> None:
+        """Give the host's other services the settings that a node agent needs of them."""
 
     # The methods below are for `volstore setup remove`.
 
@@ -150,6 +167,19 @@ def is_marked(path: Path) -> bool:
     )
 
 
+def write_drop_in(file: Path, text: str) -> bool:
+    """Put a drop-in into effect, unless the user has made that file their own. Returns whether it has changed."""
+    content = (text + MARK).encode()
+    if os.path.lexists(file) and (not is_marked(file) or file.read_bytes() == content):
+        return False
+    file.parent.mkdir(mode=0o755, exist_ok=True)
+    replace_private(file, content)
+    file.chmod(0o644)
+    echo(f"Wrote {file}")
+    output_of("systemctl", "daemon-reload")
+    return True
+
+
 class Systemd:
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
@@ -171,6 +201,8 @@ class Systemd:
             echo(f"Would create the user {USER}")
         for file in _outdated():
             echo(f"Would write {file.path}")
+        if any(service.name == "volstore-node" for service in services):
+            show_plan([_MEMORY[0], _DOCKER[0]])
         for service in services:
             echo(f"Would enable and start {service.name}.service")
 
@@ -213,19 +245,21 @@ class Systemd:
     def log(self, service: Service) -> str:
         return f"`journalctl -u {service.name}`"
 
-    def let_server_write(self, directory: Path) -> None:
+    def let_server_write(self, directory: Path) -> bool:
         user = pwd.getpwnam(USER)
         trial = subprocess.run(["test", "-w", str(directory)], user=user.pw_uid, group=user.pw_gid, extra_groups=[])
         if trial.returncode:
             raise Failed(f"Error: the user {USER} must be able to write in {directory}: allow that, and repeat this")
-        drop_in = UNITS / "volstore.service.d/backups.conf"
         # The dash before the path lets the server start even while the folder is missing.
-        text = f'[Service]\nReadWritePaths="-{str(directory).replace("%", "%%")}"\n{MARK}'
-        drop_in.parent.mkdir(mode=0o755, exist_ok=True)
-        replace_private(drop_in, text.encode())
-        drop_in.chmod(0o644)
-        echo(f"Wrote {drop_in}")
-        output_of("systemctl", "daemon-reload")
+        text = f'[Service]\nReadWritePaths="-{str(directory).replace("%", "%%")}"\n'
+        return write_drop_in(UNITS / "volstore.service.d/backups.conf", text)
+
+    def adjust_host(self) -> None:
+        if output_of("systemctl", "show", "--value", "--property=MemoryMin", "system.slice") in ("", "0"):
+            write_drop_in(*_MEMORY)
+        if write_drop_in(*_DOCKER) and output_of("systemctl", "list-units", *_RUNNING, "docker.service"):
+            with suppress(Failed):  # Docker's command line may be missing, as the dash in the drop-in allows.
+                output_of(*_LOAD_DRIVER.split())
 
     def installed(self) -> list[str]:
         """Standbys come first. The node agent's units follow, because the agent calls the plugins and the server while
@@ -260,7 +294,8 @@ class Systemd:
 
     def uninstall(self, kept: Sequence[Path]) -> None:
         podman = Path("/etc/containers/containers.conf.d")
-        for directory in (*UNITS.glob("volstore*.d"), podman, podman.parent, NEEDRESTART, NEEDRESTART.parent):
+        drop_ins = (*UNITS.glob("volstore*.d"), _MEMORY[0].parent, _DOCKER[0].parent)
+        for directory in (*drop_ins, podman, podman.parent, NEEDRESTART, NEEDRESTART.parent):
             with suppress(OSError):  # This fails for a directory that isn't empty, which then stays.
                 directory.rmdir()
         output_of("systemctl", "daemon-reload")
@@ -444,8 +479,12 @@ class Processes:
     def log(self, service: Service) -> str:
         return str(self._directory / f"{service.name}.log")
 
-    def let_server_write(self, directory: Path) -> None:
+    def let_server_write(self, directory: Path) -> bool:
         """There is nothing to allow: a plain process has no sandbox."""
+        return False
+
+    def adjust_host(self) -> None:
+        """A rehearsal leaves the host's services alone."""
 
     def check_rights(self) -> None:
         """There is nothing to check: whoever may write to the directory may remove its services."""

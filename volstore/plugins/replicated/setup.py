@@ -25,11 +25,22 @@ from volstore.plugins.lvm.setup import existing_group
 from volstore.plugins.lvm.space import size_in_words
 from volstore.plugins.lvm.storage import in_words
 from volstore.plugins.lvm.verb import checked_name
-from volstore.plugins.replicated import NAME, PLUGIN_ID, POOL_KEY, host, mappings, pool_file, reset, stopping
+from volstore.plugins.replicated import (
+    NAME,
+    PLUGIN_ID,
+    POOL_KEY,
+    host,
+    lvm_filter,
+    mappings,
+    pool_file,
+    reset,
+    stopping,
+)
 from volstore.plugins.replicated.changes import CopyChanges
 from volstore.plugins.replicated.controller import EXTENT
 from volstore.plugins.replicated.pool import GROUP_LOCK
 from volstore.plugins.replicated.settings import Settings, load
+from volstore.plugins.replicated.tunnel import stop_agent_before_tunnel
 from volstore.plugins.replicated.verb import locks_in, socket_in
 from volstore.protocol.join_token import JoinToken
 from volstore.protocol.replica_notes import RESET_RECORD
@@ -108,7 +119,8 @@ def stopping_steps(machine: Machine) -> list[Step]:
         return []
     settings = load(machine.etc / _SETTINGS)
     words = f"stop the devices of replicated volumes, whose data stays in {settings.name}"
-    return [Step(words, lambda: _run(stopping.stop(settings, machine.run)))]
+    stop = Step(words, lambda: _run(stopping.stop(settings, machine.run)))
+    return [stop, *(lvm_filter.removing_steps() if machine.directory is None else ())]
 
 
 def holds_volumes(directory: Path) -> bool:
@@ -228,6 +240,9 @@ class ReplicatedStorage:
             complain(f"Warning: this is new storage. Replace each copy that the old storage had, with {_REPLACE}")
         elif not {segments.get(POOL_KEY) for segments in topologies.values()} - {pool, None}:
             echo("Replicated volumes can be made once a second host is set up with --replicated")
+        if self._machine.directory is None:
+            lvm_filter.add()
+            stop_agent_before_tunnel(self._machine, self._address)
         if self._resets:
             _start_resetting(self._machine)
         self.has_only_grown = grows and wanted == present

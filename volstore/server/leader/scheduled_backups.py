@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import json
+import os
 import sys
 import time
 from collections.abc import Awaitable, Callable
@@ -24,6 +26,10 @@ PATIENCE = 1800.0
 TRY_AGAIN = 300.0
 """A failed backup is repeated after so many seconds, unless the next backup is due sooner. A destination with problems
 is also examined again at this interval."""
+_SANDBOX = (
+    ". The server's unit may lack the folder in its ReadWritePaths: on each server, repeat `volstore setup server`, "
+    "which adds it, and restart the server"
+)
 
 _log = structlog.get_logger("volstore.backups")
 
@@ -77,7 +83,7 @@ class ScheduledBackups:
                         await self._save()
                         due = now() + self._every
                 except (DestinationError, ApiError, NoLeader) as error:
-                    self._fault = str(error)
+                    self._fault = str(error) + (_SANDBOX if str(error).endswith(os.strerror(errno.EROFS)) else "")
                     _log.error("backup_failed", to=self._to, reason=self._fault)
                     due = now() + min(self._every, TRY_AGAIN)
             elif self._problems and now() >= self._looked + TRY_AGAIN:
