@@ -31,7 +31,7 @@ from volstore.http.server.registry import ClusterView, LeadershipMoved, ServerVi
 from volstore.server import logs
 from volstore.server.config.config import AgentConfig
 from volstore.server.config.safeguards import safeguards_of, why_not_join
-from volstore.server.config.tls import Tls
+from volstore.server.config.tls import Tls, key_digest
 from volstore.server.leader.autopilot import follow_moves, remove_the_dead
 from volstore.server.leader.quorum import ANSWERS_WITHIN, machine_of
 from volstore.server.leader.scheduled_backups import ScheduledBackups
@@ -323,6 +323,8 @@ class LogAdmin:
             notify_program="" if self.notifier is None else str(self.notifier.program() or ""),
             notify_faults={} if self.notifier is None else dict(self.notifier.faults),
             reload_fault=self.reload_fault,
+            authorities=() if self.tls is None else tuple(map(key_digest, self.tls.authorities)),
+            authority="" if self.tls is None else key_digest(self.tls.root),
         )
 
     def note_sync(self, seconds: float) -> None:

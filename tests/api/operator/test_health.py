@@ -44,6 +44,13 @@ def changed(name: str, **changes: Any) -> list[ServerStatus | str]:
     return [status(one, **changes) if one == name else status(one) for one in NAMES]
 
 
+def test_a_server_that_was_missed_in_a_change_of_the_authority_is_named() -> None:
+    missed, older = status("s3", authorities=("old",), authority="old"), status("s2")
+    assert texts(judged(status("s1", authorities=("old", "new"), authority="old"), older, missed)) == ()
+    (text,) = texts(judged(status("s1", authorities=("old", "new"), authority="new"), older, missed))
+    assert text.startswith("s3 doesn't trust the authority of s1, so their next connection will fail")
+
+
 def with_peer(**changes: Any) -> list[ServerStatus | str]:
     """As the leader sees its last peer."""
     return changed("s1", peers=(*PEERS[:2], replace(PEERS[2], **changes)))

@@ -69,6 +69,8 @@ class ServerStatus:
     - `slow_syncs` is how many of the log's latest syncs in a row were slow.
     - `certificate_days` is how long the certificate and all its authorities stay valid, or None without TLS. If an
       authority ends first, `expiring_authority` names it.
+    - `authorities` has digests of the keys of the authorities that it trusts, and `authority` is that of its own
+      certificate's authority.
     - `renews` is true if the server renews its certificate by itself, and `renewal_fault` says why it can't.
     - `revoked_callers` has the names in the revoked certificates that it refused in the last hour.
     - `data_key` and `backup_key` name the keys that encrypt its files and its backups, and are "" without a key.
@@ -131,6 +133,8 @@ class ServerStatus:
     notify_program: str = ""
     notify_faults: dict[str, str] = field(default_factory=dict)
     reload_fault: str = ""
+    authorities: tuple[str, ...] = ()
+    authority: str = ""
 
 
 @dataclass(frozen=True, slots=True)

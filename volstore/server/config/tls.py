@@ -97,6 +97,11 @@ def tls_of(config: AgentConfig, before: Tls | None = None) -> Tls | None:
     return tls
 
 
+def key_digest(authority: x509.Certificate) -> str:
+    """Identify an authority by its key, which stays the same when the authority's certificate is renewed."""
+    return x509.SubjectKeyIdentifier.from_public_key(authority.public_key()).digest.hex()
+
+
 def authority_of(config: AgentConfig) -> Authority | None:
     if config.tls_ca_file is None:
         return None
