@@ -36,6 +36,7 @@ from volstore.node.fencing import FenceWork
 from volstore.node.frontends.claiming import Claiming, OwnAllocations
 from volstore.node.frontends.control import Control
 from volstore.node.frontends.engines.listener import Listening, open_socket
+from volstore.node.frontends.engines.local_volumes import LocalVolumeWatch
 from volstore.node.frontends.engines.names import VolumeNames
 from volstore.node.frontends.engines.plugin import VolumePlugin
 from volstore.node.frontends.mounting import Mounting, Unmounts
@@ -180,7 +181,9 @@ async def _parts(node: _Node) -> list[Part]:
     restic = ResticWatch(changed.set)
     await restic.look()
     own_disk = OwnDiskWatch(settings.state_dir, changed.set)
-    about = partial(_about, settings, attributes(), host_volumes, refresh, restic, own_disk)
+    names = VolumeNames(registry, settings.engine_namespace, settings.state_dir)
+    local_volumes = LocalVolumeWatch(names, changed.set)
+    about = partial(_about, settings, attributes(), host_volumes, refresh, restic, own_disk, local_volumes)
     registration = Registration(registry, reconciler.plugins.all, about, changed)
     if node.has_device:
         registration.heartbeats.hurry()
@@ -204,7 +207,6 @@ async def _parts(node: _Node) -> list[Part]:
     stopping = Stopping(reconciler, holds)
     engines = None
     if node.engine_socket is not None:
-        names = VolumeNames(registry, settings.engine_namespace, settings.state_dir)
         engines = VolumePlugin(node.engine_socket, registry, names, holds, refused, used_names)
     status = partial(_status, node, registration, reconciler, host_volumes, engines)
 
@@ -239,7 +241,7 @@ async def _parts(node: _Node) -> list[Part]:
         ),
     ]
     if engines is not None:
-        parts.append(engines)
+        parts += [engines, local_volumes]
     if settings.refresh:
         parts.append(refresh)
     if settings.plugin_dir is not None:
@@ -277,6 +279,7 @@ def _about(
     refresh: Refresh,
     restic: ResticWatch,
     own_disk: OwnDiskWatch,
+    local_volumes: LocalVolumeWatch,
 ) -> dict[str, Any]:
     """Return the fields of the node's registration, apart from its plugins."""
     return {
@@ -292,6 +295,7 @@ def _about(
             **refresh.attributes(),
             **restic.attributes(),
             **own_disk.attributes(),
+            **local_volumes.attributes(),
             ATTRIBUTE: str(settings.fence_dir),
             GROUPS_ATTRIBUTE: "true",
             STAYS_APART: "true",

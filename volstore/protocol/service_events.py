@@ -32,3 +32,5 @@ MOST_VOLUMES = 32
 
 UNWRITABLE_ATTRIBUTE = "volstore.unwritable"
 """A node has this attribute while its node agent can't write the record of a mount. The value says why."""
+HIDING_ATTRIBUTE = "volstore.hiding_engines"
+"""A node has this attribute while a local volume has the name of one of the registry's. The value names the engines."""

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from volstore.api.health import registry_backups
 from volstore.api.health.flapping import Flapping
+from volstore.api.health.local_volumes import of_local_volumes
 from volstore.api.health.notifications import of_notifications
 from volstore.api.health.server_hosts import with_too_few_servers
 from volstore.api.health.versions import of_versions
@@ -152,6 +153,7 @@ CHECKS = [
     Check(lambda seen: of_refused_uses(seen.state)),
     Check(lambda seen: seen.flapping.problems(seen.state)),
     Check(lambda seen: of_versions(seen.state, seen.servers, seen.now), _of_no_volume, only_notices=True),
+    Check(lambda seen: of_local_volumes(seen.state), _of_no_volume, only_notices=True),
     Check(lambda seen: renewal_problems(seen.state), _of_no_volume),
     Check(lambda seen: of_notifications(seen.state, seen.servers)),
     Check(
