@@ -20,6 +20,7 @@ def test_a_container_finds_its_data_on_another_host_and_in_a_snapshot(own_cluste
     assert first_server == ("volstore setup server", "s1")  # the lab has done this
     nas, *guests = at_once(cluster.nas, lambda: cluster.guest("a"), lambda: cluster.guest("b"))
     assert nas.sh("cat /etc/exports") in QUICK_START
+    nas.sh("chmod 700 /export/volumes")
 
     def prepare(guest):
         guest.import_busybox()

@@ -182,7 +182,7 @@ async def _parts(node: _Node) -> list[Part]:
     await restic.look()
     own_disk = OwnDiskWatch(settings.state_dir, changed.set)
     names = VolumeNames(registry, settings.engine_namespace, settings.state_dir)
-    local_volumes = LocalVolumeWatch(names, changed.set)
+    local_volumes = LocalVolumeWatch(names.is_listed, changed.set)
     about = partial(_about, settings, attributes(), host_volumes, refresh, restic, own_disk, local_volumes)
     registration = Registration(registry, reconciler.plugins.all, about, changed)
     if node.has_device:

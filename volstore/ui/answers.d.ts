@@ -816,6 +816,8 @@ export interface ServerStatus {
   notify_program: string
   notify_faults?: Record<string, string>
   reload_fault: string
+  authorities: string[]
+  authority: string
 }
 
 export interface ServerView {

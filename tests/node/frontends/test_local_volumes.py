@@ -13,7 +13,7 @@ async def test_a_local_volume_that_hides_one_of_the_registry_is_reported_while_i
         (tmp_path / name / "_data").mkdir(parents=True)
     (tmp_path / "bound/opts.json").touch()
     told = []
-    watch = local_volumes.LocalVolumeWatch({"db", "bound"}, lambda: told.append(watch.attributes()))
+    watch = local_volumes.LocalVolumeWatch(lambda name: name != "own", lambda: told.append(watch.attributes()))
     await watch.look()
     await watch.look()
     shutil.rmtree(tmp_path / "db")

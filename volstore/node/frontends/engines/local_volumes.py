@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-from collections.abc import Callable, Container
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
@@ -25,17 +25,17 @@ FOLDERS = {DOCKER: Path("/var/lib/docker/volumes"), PODMAN: Path("/var/lib/conta
 log = structlog.get_logger()
 
 
-def _listed(folder: Path, names: Container[str]) -> bytes:
+def _listed(folder: Path, is_ours: Callable[[str], bool]) -> bytes:
     """A volume with options mounts something else, which may well be the path of volstore's volume."""
     plain = (data.parent.name for data in folder.glob("*/_data") if not data.with_name("opts.json").exists())
-    return "\n".join(name for name in plain if name in names).encode()
+    return "\n".join(filter(is_ours, plain)).encode()
 
 
 class LocalVolumeWatch:
     """The part that looks for such volumes. It calls `changed` when the node must be registered again."""
 
-    def __init__(self, names: Container[str], changed: Callable[[], None]) -> None:
-        self._names, self._changed = names, changed
+    def __init__(self, is_ours: Callable[[str], bool], changed: Callable[[], None]) -> None:
+        self._is_ours, self._changed = is_ours, changed
         self._found: set[tuple[str, str]] = set()
 
     def attributes(self) -> dict[str, str]:
@@ -53,7 +53,7 @@ class LocalVolumeWatch:
             if not shutil.which(engine):
                 continue
             try:
-                listed = await ask_child(partial(_listed, folder, self._names), about=str(folder))
+                listed = await ask_child(partial(_listed, folder, self._is_ours), about=str(folder))
             except OSError as error:
                 log.debug("local_volumes_not_listed", folder=str(folder), reason=str(error))
                 return
