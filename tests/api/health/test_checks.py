@@ -18,6 +18,7 @@ from volstore.api.health.report import health_view
 from volstore.api.operator.health import Report
 from volstore.api.services import service_view
 from volstore.core.attachments.commands import FenceNode
+from volstore.core.backups.commands import NoteRecovery
 from volstore.core.claims.rows import READ, WRITE
 from volstore.core.lifecycle.commands import ReportCall
 from volstore.core.nodes.commands import SetNodeStatus
@@ -95,6 +96,15 @@ def test_the_notices_of_backups_lead_to_a_consistent_backup():
     saving.pass_(60)
     saving.save("second")
     assert [problem for problem in of_cluster(seen(saving.state)) if problem.is_notice] == []
+
+
+def test_a_recovery_does_not_make_health_say_that_there_is_no_backup():
+    saving = SavingFleet()
+    saving.create("v")
+    saving.set_up()
+    saving.save("first")
+    saving.done(NoteRecovery())
+    assert "no-backup" not in kinds(saving)
 
 
 @pytest.mark.parametrize("automatic", [True, False])

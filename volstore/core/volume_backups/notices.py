@@ -127,6 +127,7 @@ def _risk(state: State, volume: Volume, backups: _LastBackups) -> str:
             return KEPT_ELSEWHERE
         return "" if settings.why_not_saved(state, volume) else NO_SCHEDULE
     last = backups.get((volume.namespace, catalogue.life_of(state, volume)))
-    if last is None:
-        return NO_BACKUP
+    if last is None:  # After a recovery, nobody knows the backups until a node has read the target again.
+        is_known = catalogue.is_read(state, state.volume_backups.targets.rows[volume.namespace])
+        return NO_BACKUP if is_known else ""
     return "" if last.consistent else LAST_INCONSISTENT
