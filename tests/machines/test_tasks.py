@@ -6,6 +6,7 @@ The scenarios run in this order, because each leaves the cluster as the next one
 import re
 import shlex
 import shutil
+from dataclasses import replace
 from functools import partial
 
 import pytest
@@ -23,8 +24,10 @@ pytestmark = pytest.mark.skipif(not (shutil.which("restic") and shutil.which("rc
 
 
 def steps_of(heading):
+    """The page shows only some lines of each output."""
     section = re.search(rf"^#+ {heading}\n(.*?)(?=^#+ |\Z)", PAGE.read_text(), re.M | re.S)[1]
-    return steps(re.sub(r"^   ", "", section, flags=re.M))
+    found = steps(re.sub(r"^   ", "", section, flags=re.M).replace("20 GiB", "320 MiB"))
+    return [replace(step, shown="…".join(["", *step.shown.splitlines(), ""])) for step in found]
 
 
 def run(three, name, step, command):
