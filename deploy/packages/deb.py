@@ -27,16 +27,7 @@ _COMPLETIONS = {
     "zsh": "usr/share/zsh/vendor-completions/_volstore",
     "fish": "usr/share/fish/vendor_completions.d/volstore.fish",
 }
-_DOCUMENTS = (
-    "CHANGELOG.md",
-    "LICENSE",
-    "README.md",
-    "docs",
-    "deploy/drivers.md",
-    "deploy/init.md",
-    "deploy/prometheus",
-    "deploy/proxy",
-)
+_DOCUMENTS = ("CHANGELOG.md", "LICENSE", "README.md", "docs", "deploy/prometheus", "deploy/proxy")
 
 
 def main(folder: Path) -> None:

@@ -19,14 +19,14 @@ from volstore.drill.targets.namespaces import missing
 
 WALKED = [
     ("docs/install", "The Debian package"),
-    ("deploy/init", "Write the servers' files"),
-    ("deploy/init", "Set up the backup timer"),
+    ("docs/init", "Write the servers' files"),
+    ("docs/init", "Set up the backup timer"),
     ("docs/recovery", "Check the last backup"),
-    ("deploy/init", "Renew the servers' certificates"),
-    ("deploy/init", "Add and replace a server by hand"),
+    ("docs/init", "Renew the servers' certificates"),
+    ("docs/init", "Add and replace a server by hand"),
 ]
 if os.environ.get("WHOLE_GUIDE"):  # `make try-guide`: each start of a server costs seconds of the processor
-    WALKED[2:2] = [("docs/cluster", "Restart all servers"), ("deploy/init", "A lost disk")]
+    WALKED[2:2] = [("docs/cluster", "Restart all servers"), ("docs/init", "A lost disk")]
 _BLOCK = re.compile(r"^```(sh)?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _END = "-- done\n"
 _HOME = "/home/you"

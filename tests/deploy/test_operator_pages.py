@@ -19,7 +19,7 @@ from volstore.cli import volstore
 ROOT = Path(__file__).parents[2]
 PAGES = (
     *(f"docs/{page.name}" for page in sorted((ROOT / "docs").glob("*.md")) if page.name != "recipes.md"),
-    *("README.md", "CHANGELOG.md", "volstore/drill/README.md", "deploy/init.md", "deploy/drivers.md"),
+    *("README.md", "CHANGELOG.md"),
 )
 """The pages for operators. The recipes for contributors are left out, as they show commands that they first add."""
 _COMMAND = re.compile(r"(?:`|^ *|^\$ |\| |-- )volstore ([a-z][^`|#;\n]*)", re.MULTILINE)

@@ -80,7 +80,7 @@ def pages() -> dict[str, str]:
     return {
         "settings.md": "\n".join(settings),
         "monitoring.md": f"{by_hand}{mark}\n\n{kinds}",
-        "../deploy/prometheus/metrics.md": f"{_MARK}\n\n{_METRICS}\n{metrics}",
+        "metrics.md": f"{_MARK}\n\n{_METRICS}\n{metrics}",
     }
 
 

@@ -1,6 +1,7 @@
 """The manual's recipes for a target work as they are printed, with the real restic and two clusters."""
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -12,6 +13,7 @@ from tests.node.backups.servers import program
 
 pytestmark = [pytest.mark.slow, needs_root]
 
+DOCS = Path(__file__).parents[2] / "docs"
 APART = ("unshare", "--net", "--mount", "--propagation", "private", "--pid", "--fork", "--kill-child", "--mount-proc")
 CLUSTERS = r"""
 ip link set lo up
@@ -35,8 +37,15 @@ LATER=$(date -d '12 hours' +%H:%M)
 
 
 def recipe(heading):
-    section = (Path(__file__).parents[2] / "docs/backups.md").read_text().split(f"# {heading}\n")[1]
+    section = (DOCS / "backups.md").read_text().split(f"# {heading}\n")[1]
     return section.split("```sh\n")[1].split("```")[0]
+
+
+def after_a_total_loss():
+    """The commands for volumes from the page of tasks, with this test's target and volume."""
+    section = (DOCS / "tasks.md").read_text().split("# Three lost hosts\n")[1].split("\n#")[0]
+    commands = "\n".join(re.findall(r"^ *\$ (volstore volume .*?) +# on a$", section, re.MULTILINE))
+    return re.sub(r"s3:\S+", '"$TARGET"', commands).replace(" pg", " db1")
 
 
 def follow(script, tmp_path):
@@ -88,7 +97,7 @@ def test_after_a_total_loss_the_recipe_brings_the_data_and_the_settings_back(tmp
         for id in db1 web; do volstore volume backup create $id; done
         settings db1 | sed 's/ (its namespace.s)//' > before
         begin 2
-        {recipe("After the loss of the whole cluster").replace(" --hosts a,b", " 2> told")}
+        {after_a_total_loss().replace(" --hosts a,b", " 2> told")}
         within db1 'grep -x rows table'
         settings db1 | diff before -
         volstore volume delete db1 2>&1 | grep 'is protected'

@@ -19,7 +19,7 @@ from tests.pasted import PORT, Step, outputs, steps
 from tests.process.agents import free_ports, until
 
 ROOT = Path(__file__).parents[2]
-BESIDE_MAKE_RUN = ("README.md", "docs/api.md", "docs/cli.md", "docs/volumes.md", "deploy/drivers.md")
+BESIDE_MAKE_RUN = ("README.md", "docs/api.md", "docs/cli.md", "docs/volumes.md", "docs/drivers.md")
 AS_ROOT = {
     "README.md": ("volstore volume restore ", "volstore volume create ", "volstore mount "),
     "docs/nomad.md": ("volstore volume create ",),

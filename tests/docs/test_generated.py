@@ -11,7 +11,7 @@ from tests.ui import answer_types
 from volstore.node.settings import SETTINGS
 
 
-@pytest.mark.parametrize("name", ["settings.md", "monitoring.md", "../deploy/prometheus/metrics.md"])
+@pytest.mark.parametrize("name", ["settings.md", "monitoring.md", "metrics.md"])
 def test_the_page_is_current(name):
     assert (DOCS / name).read_text(encoding="utf-8") == pages()[name], "run `make docs`"
 
@@ -29,4 +29,4 @@ def test_every_metric_of_the_alerts_and_the_dashboard_has_a_row():
     texts = "".join(file.read_text(encoding="utf-8") for file in (DOCS.parent / "deploy/prometheus").glob("*.[jy]*"))
     used = {re.sub(r"_(bucket|count|sum)$", "", name) for name in re.findall(r"\bvolstore_\w+", texts)}
     assert used
-    assert used <= set(re.findall(r"^\| `(\w+)`", pages()["../deploy/prometheus/metrics.md"], re.MULTILINE))
+    assert used <= set(re.findall(r"^\| `(\w+)`", pages()["metrics.md"], re.MULTILINE))

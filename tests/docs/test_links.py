@@ -85,6 +85,7 @@ def test_a_missing_file_or_heading_is_found(tmp_path):
     assert list(broken(page)) == bad
 
 
-def test_the_readme_names_every_page():
-    pages = {f"docs/{page.name}" for page in (ROOT / "docs").glob("*.md")}
-    assert pages - set(links(ROOT / "README.md")) == set()
+def test_the_readme_leads_to_the_index_and_the_index_to_every_page():
+    index = ROOT / "docs/README.md"
+    assert "docs/README.md" in links(ROOT / "README.md")
+    assert {page.name for page in index.parent.glob("*.md") if page != index} - set(links(index)) == set()

@@ -17,7 +17,7 @@ from volstore.drill.targets.target import FaultKind
 from volstore.http.server.request_metrics import RequestFigures
 from volstore.tls.certificates import create_authority
 
-GUIDE = (Path(__file__).parents[2] / "volstore" / "drill" / "README.md").read_text(encoding="utf-8")
+GUIDE = (Path(__file__).parents[2] / "docs" / "drills.md").read_text(encoding="utf-8")
 
 
 def section(title: str) -> str:
@@ -49,7 +49,7 @@ def test_the_table_has_every_scenario_with_its_objectives() -> None:
 
 
 def test_the_example_of_a_scenario_is_one() -> None:
-    scenario = read("example", "README.md", example("Writing a scenario"))
+    scenario = read("example", "drills.md", example("Writing a scenario"))
     assert scenario.faults() == {FaultKind.PAUSE, FaultKind.KILL}
     assert [step.heals for step in scenario.steps] == [False, False, False, False, True]
 

@@ -27,9 +27,9 @@ exec /usr/local/lib/restic "$@"
 """
 
 
-def recipe(heading):
-    """The first block of shell commands under a heading of the manual's page about backups."""
-    section = (CHECKOUT / "docs/backups.md").read_text().split(f"# {heading}\n")[1]
+def recipe(page, heading):
+    """The first block of shell commands under a heading of a page of the manual."""
+    section = (CHECKOUT / "docs" / page).read_text().split(f"# {heading}\n")[1]
     return re.search(r"^```sh\n(.*?)^```$", section, re.M | re.S)[1]
 
 

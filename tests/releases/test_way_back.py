@@ -49,7 +49,7 @@ def deleted_and_used_again(site, volume):
 
 def test_the_recipe_of_the_manual_brings_the_deleted_data_back(site):
     manual = (trees.HERE / "docs/volumes.md").read_text()
-    recipe = re.search(r"### I deleted it.*?```sh\n(.*?)```", manual, re.DOTALL)[1].replace("db1", "db3")
+    recipe = re.search(r"### A deleted volume's name.*?```sh\n(.*?)```", manual, re.DOTALL)[1].replace("db1", "db3")
     old = deleted_and_used_again(site, "db3")
     shown = script(site, f"{recipe}service db3 'test -s data/rows'", OLD_DISK=old["ExternalID"])
     (new,) = site.ask("GET", "/v1/volumes/kept?volume_id=db3")
