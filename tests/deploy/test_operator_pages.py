@@ -15,6 +15,7 @@ import yaml
 from tests.pasted import Step, outputs, steps
 from tests.process.agents import free_ports
 from volstore.cli import volstore
+from volstore.cli_common.names import SECOND_NAMES
 
 ROOT = Path(__file__).parents[2]
 PAGES = (
@@ -69,6 +70,12 @@ def unknown_in(words: list[str]) -> list[str]:
 def test_commands_and_their_options_exist(file: str) -> None:
     code = "\n".join(_CODE.findall((ROOT / file).read_text(encoding="utf-8"))).replace("\\\n", "")
     assert [line for line in _COMMAND.findall(code) if unknown_in(line.split())] == []
+
+
+@pytest.mark.parametrize("file", [page for page in PAGES if page != "CHANGELOG.md"])
+def test_commands_have_the_names_that_the_help_shows(file: str) -> None:
+    text = " ".join((ROOT / file).read_text(encoding="utf-8").split())
+    assert [name for name in SECOND_NAMES if re.search(rf"volstore {name}\b", text)] == []
 
 
 def test_wrong_commands_and_options_are_found() -> None:
