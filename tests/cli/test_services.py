@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from tests.core.machine import volume
 from tests.core.standbys import KEY, finds, with_inventories
 from volstore.client import Client, Connection
 from volstore.core.failover.commands import SetFailover
@@ -14,6 +15,7 @@ async def url(registries):
     machine = with_inventories("ab", app="1")
     machine.done(SetFailover(*KEY, "manual"))
     finds(machine, "b", images={"app": ""})
+    machine.register(volume("alone"))
     registry, url = await registries()
     registry._machine.load(list(machine.state.capture().chunks()))()
     return url
@@ -39,6 +41,8 @@ async def test_the_list_says_why_a_service_would_not_fail_over(cli, url):
         ("move --detach v b", 0, "is being moved to node b"),
         ("move v d", 1, "is no standby"),
         ("forget v", 1, "service uninstall"),
+        ("forget other", 1, "no service has the volume other"),
+        ("forget alone", 0, 'Volume "alone" belongs to no service any more'),
     ],
 )
 async def test_a_command_succeeds_only_once_the_host_has_followed(cli, url, words, code, text):

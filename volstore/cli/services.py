@@ -133,7 +133,7 @@ def maintain(client: SyncClient, volume_id: str, detach: bool, wait: float) -> N
 @click.argument("volume_ids", metavar="VOLUME…", nargs=-1, required=True, shell_complete=complete_volume)
 @connected
 def forget(client: SyncClient, volume_ids: tuple[str, ...]) -> None:
-    """Take each VOLUME from its service. The volume and its data stay.
+    """Take each VOLUME from its service, if it has one. The volume and its data stay.
 
     Until then, a host whose unit lacks the volume can't start the service. Stop the service first, and remove that
     --volume from the unit on each host.
@@ -142,8 +142,25 @@ def forget(client: SyncClient, volume_ids: tuple[str, ...]) -> None:
     """
     for volume_id in volume_ids:
         with failing("taking the volume from its service"):
-            client.delete(_path(volume_id))
+            try:
+                client.delete(_path(volume_id))
+            except HttpError as error:
+                # Scripts clean up after a one-off job, although a job's volumes come apart by themselves.
+                if error.status != 404 or not _has_no_service(client, volume_id):
+                    raise
         echo(f'Volume "{volume_id}" belongs to no service any more')
+
+
+def _has_no_service(client: SyncClient, volume_id: str) -> bool:
+    """Tell a volume without a service from a mistyped name, and from a server that knows no services."""
+    try:
+        client.get(f"/v1/volume/csi/{segment(volume_id)}")
+        services = client.get("/v1/volumes/services")
+    except HttpError as error:
+        if error.status not in (403, 404):
+            raise
+        return False
+    return all(volume_id not in (row["VolumeID"], *row["OtherVolumeIDs"]) for row in services)
 
 
 def _path(volume_id: str) -> str:
