@@ -191,6 +191,19 @@ async def test_a_connection_that_waits_for_its_answer_is_not_silent(strict: Api)
     close(connected)
 
 
+@pytest.mark.parametrize(
+    ("target", "status"), [("/v1/regions", b"HTTP/1.1 200 OK"), ("/v1/volumes?type=csi&index=999999", b"")]
+)
+async def test_a_client_that_ends_its_side_gets_only_a_prompt_answer(api: Api, target: str, status: bytes) -> None:
+    reader, writer = await connect(api)
+    writer.write(f"GET {target} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
+    writer.write_eof()
+    async with asyncio.timeout(20):
+        assert (await reader.read()).partition(b"\r\n")[0] == status
+    writer.close()
+    await until(lambda: api.server.admission.connections == 0)
+
+
 async def test_a_body_that_trickles_in_is_408(strict: Api) -> None:
     reader, writer = await connect(strict)
     writer.write(b"PUT /v1/volume/csi/v HTTP/1.1\r\nHost: x\r\nContent-Length: 5000\r\n\r\n")

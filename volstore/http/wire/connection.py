@@ -29,6 +29,8 @@ from volstore.http.wire.request import headers_too_large, url_too_long
 
 _HANG_UP_CHECKS = 1.0
 """The seconds between two checks for a hang-up while pipelined input has paused the reading."""
+_AFTER_END_OF_INPUT = 0.1
+"""The seconds that a complete request still gets for its answer once the client has stopped sending."""
 
 _log = structlog.get_logger("volstore.http")
 
@@ -189,6 +191,17 @@ class Connection(_Handler):
             self._pause_transport_reading()
         else:
             self._take(data)
+
+    def eof_received(self) -> bool:  # type: ignore[override]  # aiohttp's own method never keeps a connection open.
+        """Return whether the connection stays open for a moment.
+
+        Programs such as socat and `nc -N` end their side right after the request, and then read the answer. That looks
+        the same as a hang-up, so a request that waits, such as a blocking query, is still cancelled soon.
+        """
+        if not self._holds_input or self.transport is None or not self.transport.can_write_eof():  # TLS can't do that.
+            return False
+        asyncio.get_running_loop().call_later(_AFTER_END_OF_INPUT, self.transport.close)
+        return True
 
     def start_request(self, request: web.BaseRequest) -> None:
         """The handler of each request must call this first."""
