@@ -132,6 +132,21 @@ async def test_both_lost_hosts_take_ten_commands_and_nothing_is_deleted_for_the_
     assert not re.search("usable copy|good copy|in doubt|recovered|paused", await owner.status())
 
 
+async def test_a_protected_volume_is_restored_only_after_both_hosts_have_left_and_stays_protected(owner, cli):
+    await cli("volume", "protect", "v")
+    owner.loses("a", "b")
+    assert "is protected" in (await cli("volume", "revert", "v", "--from-backup", "v")).stderr
+    owner.recovers()
+    report(owner.machine, "c")
+    await owner.follows("node replace")
+    for name in "ab":
+        owner.sets_up(name)
+    await owner.follows("volume revert")
+    await owner.follows("operator failover resume")
+    assert owner.machine.read() == "saved rows"
+    assert "is protected" in (await cli("volume", "revert", "v", "--from-backup", "v")).stderr
+
+
 async def test_after_a_recovery_the_surviving_copy_is_used_and_no_backup(owner, cli):
     machine = owner.machine
     owner.recovers()

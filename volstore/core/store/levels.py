@@ -185,6 +185,8 @@ ENDED_ALLOCATIONS_GO = 13
 """Ended allocations don't keep their namespace from being deleted, and are deleted with it."""
 COPIES_GO_TO_STANDBYS = 13
 """If a volume has lost hosts, the disk into which it is reverted prefers the hosts of its service's standbys."""
+LOST_VOLUMES_ARE_REVERTED = 13
+"""Protection doesn't refuse the revert to a backup if both hosts of the volume have left the cluster."""
 FINDINGS = 13
 """A standby's inventory has findings, such as data that isn't on the service's volumes."""
 UPDATED_HOLDERS_RETURN = 13

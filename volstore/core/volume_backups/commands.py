@@ -509,7 +509,14 @@ def _create(state: State, command: AnyCreate) -> Refusal | Result | None:
 
 
 def _busy_refusal(state: State, volume: Volume) -> Refusal | None:
-    return protection_refusal(state, volume) or guards.use_refusal(state, volume) or deleting.use_refusal(state, volume)
+    protection = None if _is_lost(state, volume) else protection_refusal(state, volume)
+    return protection or guards.use_refusal(state, volume) or deleting.use_refusal(state, volume)
+
+
+def _is_lost(state: State, volume: Volume) -> bool:
+    """Whether both hosts of a replicated volume have left the cluster, so that it has no data left to protect."""
+    row = state.replicas.of(volume) if state.has(levels.LOST_VOLUMES_ARE_REVERTED) else None
+    return row is not None and all(state.node(copy.node_id) is None for copy in row.pair.copies)
 
 
 def _revert(state: State, command: RevertToBackup) -> Refusal | Result | None:
