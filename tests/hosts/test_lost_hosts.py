@@ -1,4 +1,4 @@
-"""The steps of "Lost hosts" in docs/recovery.md, under a real systemd. A shared folder stands in for the copies, which
+"""The steps of "Replace a host" in docs/tasks.md, under a real systemd. A shared folder stands in for the copies, which
 tests/cli/volumes/test_lost_hosts.py plays."""
 
 import re

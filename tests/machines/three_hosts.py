@@ -15,7 +15,7 @@ from functools import partial
 
 from tests.hosts.host import CHECKOUT
 from tests.hosts.root import POSTGRESQL
-from tests.machines import program
+from tests.machines import package
 from tests.machines.lab import HUB, at_once
 from tests.machines.replicas import Replicas
 
@@ -152,7 +152,8 @@ class ThreeHosts:
 
         def bring(host):
             host.boot()
-            self.on(host, f"{program.INSTALL}\n{_RESTIC}")
+            package.copy(host, package.of_checkout(), "/run/volstore.deb")
+            self.on(host, f"dpkg -i /run/volstore.deb; {_RESTIC}")
             host.write(_SERVER_SETTINGS, PATIENT_SERVER)
             host.pool.make()
             if host.name != "c":
