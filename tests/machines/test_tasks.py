@@ -12,7 +12,6 @@ from functools import partial
 import pytest
 
 from tests.hosts.host import CHECKOUT
-from tests.machines import package
 from tests.machines.lab import at_once
 from tests.machines.three_hosts import IMAGE, commands_of, turns_of
 from tests.pasted import steps
@@ -78,7 +77,7 @@ def becomes_healthy(three):
 def names_next(three, command):
     """Returns the command that the status on c prints, and that begins with these words."""
     status = partial(three.type, "c", "volstore status || true")
-    return three.until(lambda: re.search(f"`({command}[^`]*)`", status()), f"the status names {command}")[1]
+    return three.until(lambda: re.search(f"{command}[^`\\n]*", status()), f"the status names {command}")[0]
 
 
 def settings(three):
@@ -131,14 +130,9 @@ def test_all_hosts_reboot_and_copy_nothing_whole(three):
 
 
 def test_the_package_is_upgraded_while_the_database_runs(three):
-    """The guests have no lists of packages, so dpkg stands in for apt-get. Its first run restarts nothing."""
     with_a_as_holder(three)
     since, asking = started(three), "systemctl show -P MainPID volstore volstore-node volstore-replicated"
-    for host in three.hosts.values():
-        package.copy(host, package.of_checkout(), "/root/volstore_1.deb")
-    at_once(*(partial(three.type, name, "dpkg -i ./volstore_*.deb") for name in "abc"))
     before = {name: set(three.type(name, asking).split()) for name in "abc"}
-    three.words["apt-get install -y"] = "dpkg -i"
     follow(three, "Upgrade volstore", slice(2))
     assert not any(before[name] & set(three.type(name, asking).split()) for name in "abc")
     assert (three.settle()[0].name, started(three)) == ("a", since)
@@ -152,7 +146,7 @@ def test_a_volume_comes_back_and_the_revert_can_be_undone(three):
     three.sql("create table later ()")
     before_revert = three.committed()
     follow(three, "Get a volume back")
-    undoing = re.search(r"volstore volume revert [^`\n]*--from-bin [^`\s]+", "".join(three.printed[-2:]))[0]
+    undoing = re.search(r"volstore volume revert --from-bin.*", "".join(three.printed[-2:]))[0]
     three.commits()
     assert three.sql("select count(*) from pg_tables where tablename = 'later'") == ["0"]
     assert saved <= set(three.sql("select number from rows"))

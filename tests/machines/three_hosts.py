@@ -25,10 +25,8 @@ _PULLED = re.search(r" (postgres:\S+)", README)[1]
 ADDRESS = "10.0.0.50"
 PATIENT_SERVER = "[Service]\nEnvironment=VOLSTORE_RAFT_MULTIPLIER=5\n"
 """With shorter time-outs, emulated servers elect one leader after another."""
-_SERVER_SETTINGS = "/etc/systemd/system/volstore.service.d/lab.conf"
 SHARED_DISK = "/dev/disk/by-id/virtio-shared0"
 LOAD_IMAGES = f"systemctl start docker; dd if={SHARED_DISK} bs=1M count=8 iflag=direct status=none | docker load"
-_RESTIC = "ln -s /opt/restic/restic /usr/local/bin/"
 _NTFY = f"""import http.server
 class Topic(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
@@ -108,6 +106,7 @@ class ThreeHosts:
             "s3:https://s3.example/backups --secrets-file s3.env": f"rest:http://{HUB}:8000/",
             "https://ntfy.sh": f"http://{HUB}:8001",
             " --watch": "",
+            "apt-get install -y": "dpkg -i",
         }
         self._noted, self._given_up = self.lab.work / "committed", set()
         connection = f"'host={ADDRESS} connect_timeout={5 * self.lab.clock.slowdown} user=postgres'"
@@ -131,10 +130,16 @@ class ThreeHosts:
         self.printed.append(printed)
         return printed
 
+    def _install(self, host):
+        """The README's step 1. The guests have no lists of packages, so dpkg stands in for apt-get."""
+        package.copy(host, package.of_checkout(), "/root/volstore_1.deb")
+        self.on(host, "rm /usr/sbin/policy-rc.d; dpkg -i /root/volstore_1.deb; ln -s /opt/restic/restic /usr/local/bin")
+        host.write("/etc/systemd/system/volstore.service.d/lab.conf", PATIENT_SERVER)
+
     def boot(self):
         def boot_one(name):
             self.hosts[name] = self.tools.guest(name)
-            self.hosts[name].write(_SERVER_SETTINGS, PATIENT_SERVER)
+            self._install(self.hosts[name])
 
         self.cluster.kill_server()
         pack_database(self.lab, self.cluster.shared_disks[0])
@@ -152,9 +157,7 @@ class ThreeHosts:
 
         def bring(host):
             host.boot()
-            package.copy(host, package.of_checkout(), "/run/volstore.deb")
-            self.on(host, f"dpkg -i /run/volstore.deb; {_RESTIC}")
-            host.write(_SERVER_SETTINGS, PATIENT_SERVER)
+            self._install(host)
             host.pool.make()
             if host.name != "c":
                 self.on(host, f"{commands_of(3)[0][0]}; {LOAD_IMAGES}")
@@ -195,8 +198,6 @@ class ThreeHosts:
         (target := self.lab.work / "backups").mkdir(exist_ok=True)
         self.lab.start_in_hub(["rclone", "serve", "restic", f"--addr={HUB}:8000", target], stderr=subprocess.DEVNULL)
         self.lab.start_in_hub([sys.executable, "-c", _NTFY], stderr=subprocess.DEVNULL)
-        for host in self.hosts.values():
-            self.on(host, _RESTIC)
 
     def get(self, path):
         """Asks the server on c, and outlasts an election."""
