@@ -159,6 +159,7 @@ class ThreeHosts:
             host.boot()
             self._install(host)
             host.pool.make()
+            self.on(host, f"ip route add default via {HUB}")  # By that route, setup tells this network from Docker's.
             if host.name != "c":
                 self.on(host, f"{commands_of(3)[0][0]}; {LOAD_IMAGES}")
 
