@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.core.replicas import troubles
-from tests.core.replicas.cluster import DISK, KEY, ask, create, hosts, pair, replicated, sees, shown, work
+from tests.core.replicas.cluster import DISK, KEY, ask, create, held, hosts, pair, replicated, sees, shown, work
 from volstore.cli.nodes import drain
 from volstore.cli.operator import health
 from volstore.cli.volumes import copies, overview
@@ -19,6 +19,7 @@ from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.replicas.check_rows import Check
 from volstore.core.replicas.checks import ReportChecks
 from volstore.core.replicas.reports import ReportPool
+from volstore.core.standbys.commands import JoinQueue
 from volstore.protocol.replicas import ALONE, DETACHED, IN_STEP, LET_GO, PARTED, TAKE_OVER
 
 
@@ -222,3 +223,19 @@ async def test_a_comparison_is_asked_for_and_status_shows_its_result(serve, cli)
     assert (await status()).endswith("never; a comparison is running")
     report(ended=machine.state.replicas.checks.get(DISK).running, differing=4096)
     assert (await status()).endswith("ago: different")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_down", [True, False], ids=["dead_node_agent", "hanging_unmount"])
+async def test_a_move_that_cannot_finish_advises_to_switch_the_holder_off(serve, cli, monkeypatch, is_down):
+    monkeypatch.setattr("volstore.core.standbys.problems.HAND_OVER_SECONDS", 0)
+    machine = serve(held(standby=False))
+    for node in "ab":
+        sees(machine, node, connected=True, disk="UpToDate")
+        machine.done(JoinQueue(*KEY, node, "boot", "run"))
+    if is_down:
+        machine.done(SetNodeStatus("a", "down"))
+    result = await cli("service", "move", "--wait=5s", "v", "b")
+    assert (result.code, "switch that host off" in result.stderr) == (1, True), result.stderr
+    status = (await cli("volume", "status", "v")).stdout
+    assert ("no other host can take over" in status, "can start on b" in status) == (is_down, False)

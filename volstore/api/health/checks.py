@@ -95,6 +95,7 @@ def _key(volume: Volume) -> Key:
 
 CHECKS = [
     Check(lambda seen: servers.judge(seen.asked, seen.reports).problems if seen.asked else ()),
+    Check(lambda seen: sick_hosts.of_hosts(seen.state), lambda seen, volume: sick_hosts.of_volume(seen.state, volume)),
     Check(
         lambda seen: of_storages(seen.state, seen.storages, seen.may_read),
         lambda seen, volume: of_volumes_storage(seen.state, seen.storages, volume),
@@ -137,7 +138,6 @@ CHECKS = [
     ),
     Check(lambda seen: mounts.of_hosts(seen.state), _of_no_volume),
     Check(lambda seen: of_own_disks(seen.state), _of_no_volume),
-    Check(lambda seen: sick_hosts.of_hosts(seen.state), _of_no_volume),
     Check(lambda seen: of_group_locks(seen.state, seen.now), _of_no_volume),
     Check(lambda seen: mounts.of_queues(seen.state), lambda seen, volume: mounts.of_queue(seen.state, _key(volume))),
     Check(

@@ -162,7 +162,10 @@ def _why_waiting(client: SyncClient, volume_id: str, rows: list[dict[str, Any]],
         return f"node {target['NodeName']} hasn't claimed the volume yet"
     problems = client.get(f"/v1/volume/csi/{segment(volume_id)}/problems")
     present = (problem for problem in problems if problem["Kind"] != "service-failing")
-    if text := next((problem["Text"] for problem in present if problem["NodeID"] == target["HolderID"]), ""):
-        return str(text)
+    causes = [problem for problem in present if problem["NodeID"] == target["HolderID"]]
+    # A service that has run nowhere for a while has a problem without a node, which says how to free the volume.
+    overdue = [problem for problem in problems if (problem["Kind"], problem["NodeID"]) == ("service-down", "")]
+    if causes or overdue:
+        return "\n".join(problem["Text"] for problem in causes[:1] + overdue)
     holder = next((row["NodeName"] for row in rows if row["NodeID"] == target["HolderID"]), target["HolderID"])
     return f"node {holder} hasn't stopped the service and unmounted the volume yet"

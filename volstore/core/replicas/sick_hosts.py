@@ -13,6 +13,7 @@ from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare
 from volstore.core.replicas import access
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.state import State
+from volstore.core.volumes.rows import Volume
 from volstore.core.wording import host_name, node_argument
 from volstore.protocol.replicas import CURRENT, RESETS
 
@@ -33,9 +34,21 @@ def of_hosts(state: State) -> Iterator[Problem]:
         if reported(node).attributes.get(RESETS) == "false":
             text = f"node {host} doesn't reset itself when its root disk fails, so its services wouldn't fail over then"
             yield Problem(NO_RESET, text, node_id)
-        if why := next(filter(None, (_why_sick(state, row, node_id) for row in _kept_by(state, node_id))), ""):
-            text = f"node {host} has a replicated volume that no other host can take over, although {why}"
-            yield Problem(SICK_HOLDER, text + switching_off(state, node_id), node_id)
+        yield from _of_holder(state, node_id, _kept_by(state, node_id))
+
+
+def of_volume(state: State, volume: Volume) -> Iterator[Problem]:
+    if (row := state.replicas.of(volume)) is not None:
+        for copy in row.pair.copies:
+            if keeps(state, copy.node_id, row):
+                yield from _of_holder(state, copy.node_id, [row])
+
+
+def _of_holder(state: State, node_id: str, kept: list[ReplicatedDisk]) -> Iterator[Problem]:
+    if why := next(filter(None, (_why_sick(state, row, node_id) for row in kept)), ""):
+        host = host_name(state, node_id)
+        text = f"node {host} has a replicated volume that no other host can take over, although {why}"
+        yield Problem(SICK_HOLDER, text + switching_off(state, node_id), node_id)
 
 
 def switching_off(state: State, node_id: str) -> str:
@@ -51,17 +64,16 @@ def switching_off(state: State, node_id: str) -> str:
 
 
 def _kept_by(state: State, node_id: str) -> list[ReplicatedDisk]:
-    """The disks of which the node is the owner, while their other copies are connected and could serve."""
-    host = state.attachments.host(node_id)
+    return [row for row in state.replicas.on_node(node_id) if keeps(state, node_id, row)]
 
-    def is_kept(row: ReplicatedDisk) -> bool:
-        own, other = row.pair.sides(node_id)
-        seen = state.replicas.seen(other)
-        return (
-            row.pair.owner == own.id and seen is not None and seen.connected and not access.weakness(state, row, other)
-        )
 
-    return [] if host is None or host.fenced else list(filter(is_kept, state.replicas.on_node(node_id)))
+def keeps(state: State, node_id: str, row: ReplicatedDisk) -> bool:
+    """Whether the node is the disk's owner, while the other copy is connected and could serve."""
+    host, (own, other) = state.attachments.host(node_id), row.pair.sides(node_id)
+    if host is None or host.fenced or row.pair.owner != own.id:
+        return False
+    seen = state.replicas.seen(other)
+    return seen is not None and seen.connected and not access.weakness(state, row, other)
 
 
 def _why_sick(state: State, row: ReplicatedDisk, node_id: str) -> str:
