@@ -73,6 +73,12 @@ async def mounted_by(table: MountTable, base: str, targets: Collection[str]) -> 
     return users
 
 
+def can_write(namespace: Namespace, table: MountTable, target: str) -> bool:
+    """Return whether the namespace has a writable mount of the target, or of a part of it."""
+    by_origin = {mount.origin: [target] for mount in table.at(target)[-1:]}
+    return any(not mount.read_only for mount in namespace.mounts() if _shown_by(mount, by_origin))
+
+
 def _mounted_in(
     namespace: Namespace, base: str, by_origin: dict[tuple[str, str], list[str]], at_home: dict[str, list[str]]
 ) -> Iterator[str]:
