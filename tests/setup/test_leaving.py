@@ -61,7 +61,8 @@ def test_a_server_that_replaces_another_has_its_safeguards_and_the_old_one_leave
         assert "Would remove the server s1 from the cluster" in remove(site, "s1", "--dry-run")[1]
         assert "give --yes" in remove(site, "s1")[1]
         assert left_on(site, "s1") == before
-        assert "Ended the server's token" in site.done("server", "remove", "s1")  # by the token that it ends
+        said = site.done("server", "remove", "s1")  # by the token that it ends
+        assert ("Ended the server's token" in said, "the TLS keys on s1 stay valid" in said) == (True, True)
         assert status_of(site.client("s2", secret=old_secret), "GET", "/v1/nodes") == 403
         until(lambda: Processes(site.folder / "s1").running("volstore") is None, "s1 stops")
         code, said = remove(site, "s1", "--yes")

@@ -129,6 +129,15 @@ def find_node(client: SyncClient, given: str) -> tuple[str, str, bool]:
     return found["ID"], found["Name"] or found["ID"], True
 
 
+def warn_of_certificates(client: SyncClient, servers: list[str]) -> None:
+    """The removal of a server ends its token, but neither its certificate nor its key of the authority."""
+    if servers and "https://" in client.connection.address:
+        complain(
+            f"Warning: the TLS keys on {' and '.join(servers)} stay valid. If somebody else may get the keys, "
+            'see "Revoke a certificate" in docs/security.md'
+        )
+
+
 def tokens_of_machines(client: SyncClient) -> list[dict[str, Any]]:
     """List the tokens that servers and nodes got when they joined. The list is empty if access control is off.
 

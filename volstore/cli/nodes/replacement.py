@@ -80,6 +80,7 @@ def replace(client: SyncClient, names: tuple[str, ...], hosts_checked: bool, yes
             _confirm_hosts(client)
         for host in hosts:
             _retire(client, host, has_last_copies=bool(last_copies[host]))
+    removal.warn_of_certificates(client, [host.name for host in hosts if host.is_server])
     _invite(client, hosts)
 
 

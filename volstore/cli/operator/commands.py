@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from volstore.cli.backups import backup, diff, snapshot
+from volstore.cli.nodes.removal import warn_of_certificates
 from volstore.cli.operator.api import api
 from volstore.cli.operator.failover import failover
 from volstore.cli.operator.health import debug, health, restart_plan
@@ -230,6 +231,7 @@ def replace(client: SyncClient, old: str, new: str, timeout: float) -> None:
     echo(f"{new} is a member with a vote")
     if old != new:
         _remove(client, before[old])
+        warn_of_certificates(client, [old])
 
 
 def _caught_up(client: SyncClient, name: str) -> int:
