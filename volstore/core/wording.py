@@ -112,6 +112,13 @@ def fence_advice(state: State, id: str, joint: str = ", or, ") -> str:
     return f"{joint}if that host is off for good: {command_line('node fence', node_argument(state, id))}"
 
 
+def power_off_advice(state: State, id: str) -> str:
+    """Say how to end a host that is still heard. Without a fence device, `--power-off` would be refused."""
+    if id in state.failover.devices.rows:
+        return f"run {command_line('node fence --power-off', node_argument(state, id))}"
+    return "switch that host off"
+
+
 def for_people(state: State, text: str, namespace: str = "") -> str:
     """Return a stored text as people should see it. `namespace` is that of the volume which the text is about."""
     if not text:

@@ -10,6 +10,9 @@ from volstore.core.replicas import demand, sick_hosts
 from volstore.core.standbys import problems as services
 from volstore.core.standbys.commands import JoinQueue, MoveVolume
 from volstore.core.store.levels import LEVEL
+from volstore.core.usage.storage_board import Report
+from volstore.core.usage.storages import Said, Storage
+from volstore.core.wording import power_off_advice
 from volstore.protocol.replicas import ALONE, DETACHED, RESETS, TAKE_OVER
 
 ADVICE = "switch that host off. If you can't switch it off, run `volstore node fence --force -- a`"
@@ -30,8 +33,8 @@ def orders(machine, node):
     return demand.orders_for(machine.state, machine.state.replicas.get(DISK), node)
 
 
-def said(machine):
-    return [(problem.kind, problem.text) for problem in sick_hosts.of_hosts(machine.state)]
+def said(machine, *storages):
+    return [(problem.kind, problem.text) for problem in sick_hosts.of_hosts(machine.state, storages)]
 
 
 @pytest.mark.parametrize("level", [12, LEVEL])
@@ -68,6 +71,19 @@ def test_health_advises_to_switch_a_sick_holder_off_while_it_is_connected(fault)
     assert (kind, text.endswith(ADVICE)) == ("sick-holder", True)
     sees(machine, "b", connected=False, disk="UpToDate")
     assert said(machine) == []
+
+
+@pytest.mark.parametrize(
+    ("node", "faults", "is_current", "advises"),
+    [("a", ("it hangs",), True, 1), ("a", (), True, 0), ("a", ("it hangs",), False, 0), ("b", ("it hangs",), True, 0)],
+)
+def test_a_holder_whose_disk_hangs_is_sick_though_drbd_notices_nothing(node, faults, is_current, advises):
+    found = said(connected(), Storage("p", [Said(node, Report(faults=faults), 0, is_current)]))
+    assert [text.endswith(ADVICE) for _, text in found] == [True] * advises
+
+
+def test_only_a_host_with_a_fence_device_is_to_be_switched_off_by_a_command():
+    assert power_off_advice(connected().state, "a") == "switch that host off"
 
 
 def test_a_move_that_does_not_finish_has_the_advice_too():

@@ -95,7 +95,10 @@ def _key(volume: Volume) -> Key:
 
 CHECKS = [
     Check(lambda seen: servers.judge(seen.asked, seen.reports).problems if seen.asked else ()),
-    Check(lambda seen: sick_hosts.of_hosts(seen.state), lambda seen, volume: sick_hosts.of_volume(seen.state, volume)),
+    Check(
+        lambda seen: sick_hosts.of_hosts(seen.state, seen.storages),
+        lambda seen, volume: sick_hosts.of_volume(seen.state, seen.storages, volume),
+    ),
     Check(
         lambda seen: of_storages(seen.state, seen.storages, seen.may_read),
         lambda seen, volume: of_volumes_storage(seen.state, seen.storages, volume),

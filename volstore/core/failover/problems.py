@@ -19,7 +19,7 @@ from volstore.core.nodes.executors import can_call
 from volstore.core.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
-from volstore.core.wording import fence_advice, for_people
+from volstore.core.wording import fence_advice, for_people, power_off_advice
 
 FAILOVER_PAUSED = declare("failover-paused", PROBLEM, "Automatic failover is paused.", IN_TEXT)
 FAILOVER_BLOCKED = declare("failover-blocked", PROBLEM, "Services wait for a fence that is held back.", IN_TEXT)
@@ -121,7 +121,7 @@ def _agent_problems(state: State) -> Iterator[tuple[str, str]]:
         if notes.agent == BROKEN:
             yield id, f"the node agent of node {id} can't run: {notes.agent_problem}"
         elif notes.agent == STALLED and not brakes.is_down(state, id):
-            advice = f"; to move its services: {command_line('node fence --power-off', id)}"
+            advice = f"; to move its services, {power_off_advice(state, id)}"
             yield id, f"the node agent of node {id} hangs, as it does when its host's own disk doesn't answer{advice}"
         elif notes.agent == STOPPED and brakes.is_down(state, id) and needing_a_fence(state, id):
             text = f"the node agent of node {id} was stopped, so its services fail over only if the host loses power"

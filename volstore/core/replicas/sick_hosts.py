@@ -5,7 +5,7 @@ DRBD stays connected on such a host, so no standby takes its volumes over until 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from volstore.common.text import command_line
 from volstore.core.nodes.rows import reported
@@ -13,6 +13,7 @@ from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare
 from volstore.core.replicas import access
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.state import State
+from volstore.core.usage.storages import Storage
 from volstore.core.volumes.rows import Volume
 from volstore.core.wording import host_name, node_argument
 from volstore.protocol.replicas import CURRENT, RESETS
@@ -26,7 +27,7 @@ NO_RESET = declare(
 )
 
 
-def of_hosts(state: State) -> Iterator[Problem]:
+def of_hosts(state: State, storages: Sequence[Storage]) -> Iterator[Problem]:
     for node_id in sorted(state.replicas.node_ids()):
         if (node := state.node(node_id)) is None:
             continue
@@ -34,18 +35,20 @@ def of_hosts(state: State) -> Iterator[Problem]:
         if reported(node).attributes.get(RESETS) == "false":
             text = f"node {host} doesn't reset itself when its root disk fails, so its services wouldn't fail over then"
             yield Problem(NO_RESET, text, node_id)
-        yield from _of_holder(state, node_id, _kept_by(state, node_id))
+        yield from _of_holder(state, storages, node_id, _kept_by(state, node_id))
 
 
-def of_volume(state: State, volume: Volume) -> Iterator[Problem]:
+def of_volume(state: State, storages: Sequence[Storage], volume: Volume) -> Iterator[Problem]:
     if (row := state.replicas.of(volume)) is not None:
         for copy in row.pair.copies:
             if keeps(state, copy.node_id, row):
-                yield from _of_holder(state, copy.node_id, [row])
+                yield from _of_holder(state, storages, copy.node_id, [row])
 
 
-def _of_holder(state: State, node_id: str, kept: list[ReplicatedDisk]) -> Iterator[Problem]:
-    if why := next(filter(None, (_why_sick(state, row, node_id) for row in kept)), ""):
+def _of_holder(
+    state: State, storages: Sequence[Storage], node_id: str, kept: list[ReplicatedDisk]
+) -> Iterator[Problem]:
+    if why := next(filter(None, (_why_sick(state, storages, row, node_id) for row in kept)), ""):
         host = host_name(state, node_id)
         text = f"node {host} has a replicated volume that no other host can take over, although {why}"
         yield Problem(SICK_HOLDER, text + switching_off(state, node_id), node_id)
@@ -76,8 +79,12 @@ def keeps(state: State, node_id: str, row: ReplicatedDisk) -> bool:
     return seen is not None and seen.connected and not access.weakness(state, row, other)
 
 
-def _why_sick(state: State, row: ReplicatedDisk, node_id: str) -> str:
+def _why_sick(state: State, storages: Sequence[Storage], row: ReplicatedDisk, node_id: str) -> str:
+    """DRBD notices only a disk that gives errors. The plugin's report also tells of a disk that hangs."""
     own, _ = row.pair.sides(node_id)
     if access.is_gone(state, node_id) or state.failover.agent_fails(node_id):
         return "its node agent doesn't work"
-    return "its copy there doesn't work" if own.state != CURRENT or access.fault_of(state, own) else ""
+    if own.state != CURRENT or access.fault_of(state, own):
+        return "its copy there doesn't work"
+    pools = (one.measured for one in storages if (one.plugin_id, one.node_id) == (row.plugin_id, node_id))
+    return "its storage has a fault" if any(said.is_current and said.report.faults for said in pools) else ""

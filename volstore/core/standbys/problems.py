@@ -31,7 +31,7 @@ from volstore.core.standbys.services import KEEPS_FAILING, recent_failures
 from volstore.core.standbys.states import desired_state, service_command
 from volstore.core.state import State
 from volstore.core.volumes.rows import Key, Volume
-from volstore.core.wording import fence_advice, node_name
+from volstore.core.wording import fence_advice, node_name, power_off_advice
 from volstore.protocol.service_states import MAINTENANCE, RUNNING
 from volstore.protocol.volume_users import listed
 
@@ -283,7 +283,7 @@ def _why_sick(state: State, service: Service, sick: Sickness, *, automatic: bool
         return f"{text}; check that host's way to the storage"
     if witness is not None and automatic:
         return f"{text}; that host must be switched off: see volstore operator failover status"
-    return f"{text}; mend its way to the storage, or free the volume by {command_line('node fence --power-off', host)}"
+    return f"{text}; mend its way to the storage, or, to free the volume, {power_off_advice(state, sick.node_id)}"
 
 
 def _why_waiting(state: State, service: Service) -> str:
