@@ -16,10 +16,11 @@ from typing import NamedTuple
 
 
 class Model(NamedTuple):
-    """What a disk tells the guest about itself."""
+    """What a guest's disks say about themselves, and the file system of its root."""
 
     sector_size: int = 512
     has_trim: bool = True
+    root: str = "ext4"
 
 
 USUAL = Model()
@@ -37,7 +38,7 @@ class Disk:
         self.file = machine.folder / f"{name}.disk"
         self._socket = machine.folder / f"{name}.socket"
         self._server, self._bad_offsets, self._serials = None, (), itertools.count()
-        self._is_read_only = False
+        self._is_read_only = self.works = False
         self.erase()
 
     def erase(self):
@@ -51,6 +52,7 @@ class Disk:
 
     def switch_on(self):
         """Returns qemu's arguments for this disk."""
+        self.works = True
         ready = self._socket.with_suffix(".pid")
         for left in (ready, self._socket):
             left.unlink(missing_ok=True)
@@ -76,18 +78,19 @@ class Disk:
 
     def switch_off(self):
         """Under a running guest, the disk loses its cache, and gives only errors until the next `Machine.boot`."""
-        self._is_read_only = False
+        self._is_read_only = self.works = False
         if self._server is not None:
             self._server.kill()
             self._server.wait()
 
     def hang(self):
         """The disk answers no request until the next `Machine.boot`, which also loses its cache."""
+        self.works = False
         self._server.send_signal(signal.SIGSTOP)
 
     def turn_read_only(self):
         """Every write fails until the next `Machine.boot`, as on a worn SSD."""
-        self._is_read_only = True
+        self._is_read_only, self.works = True, False
         self.set_bad_sectors(*self._bad_offsets)
 
     def set_bad_sectors(self, *offsets):

@@ -76,8 +76,8 @@ WantedBy=multi-user.target
 # The initial RAM disk gives the guest the name, address and mounts that are on the kernel's command line.
 _INIT = r"""#!/busybox sh
 export PATH=/; /busybox --install -s /; mkdir -p /dev /new; mount -t devtmpfs dev /dev
-for module in $(cat /modules); do insmod /$module; done
-mount -t ext4 /dev/vda /new
+for module in $(cat /modules-$lab_root); do insmod /$module; done
+mount -t $lab_root /dev/vda /new
 [ -s /new/etc/hostname ] || echo $lab_name > /new/etc/hostname
 [ -s /new/etc/hosts ] || printf "127.0.0.1 localhost\n$lab_address $lab_name\n10.0.0.9 nas\n" > /new/etc/hosts
 echo InitiatorName=iqn.2026-01.test.lab:$lab_name > /new/etc/iscsi/initiatorname.iscsi
@@ -129,11 +129,13 @@ if ! ls /boot/vmlinuz-* 2>/dev/null; then
     rm -r "$PWD"
 fi
 version=$(ls /lib/modules); depmod $version
-cd /initrd; cp /bin/busybox .; chmod 755 init; : > modules
-for module in $(modprobe -S $version -a --show-depends {_BOOT_MODULES} | awk '/^insmod/ && !seen[$2]++ {{print $2}}')
-do
-    name=$(basename $module .xz); echo $name >> modules
-    case $module in *.xz) busybox xzcat $module;; *) cat $module;; esac > $name
+cd /initrd; cp /bin/busybox .; chmod 755 init
+for root in ext4 xfs btrfs; do
+    modprobe -S $version -a --show-depends {_BOOT_MODULES} $root | awk '/^insmod/ && !seen[$2]++ {{print $2}}' |
+    while read module; do
+        name=$(basename $module .xz); echo $name
+        case $module in *.xz) busybox xzcat $module;; *) cat $module;; esac > $name
+    done > modules-$root
 done
 find . | busybox cpio -o -H newc > /boot/initrd
 
@@ -148,6 +150,12 @@ python3 -m compileall -q /usr/lib/python3.* /usr/share/fence || true
 ldconfig; touch /etc/.updated /var/.updated; rm -f /var/lib/dbus/machine-id
 for file in machine-id resolv.conf hosts hostname; do : > /etc/$file; done
 """
+_FILLING = {
+    "ext4": 'mke2fs -q -t ext4 -b 4096 -d "$1" "$2"',
+    "xfs": """mkfs.xfs -q "$2"; unshare -m sh -ec 'mount "$2" /mnt; cp -a "$1/." /mnt; umount /mnt' - "$@" """,
+    "btrfs": 'mkfs.btrfs -q --rootdir "$1" "$2"',
+}
+"""Each script makes a file system in the file $2, with the content of the folder $1."""
 
 
 @dataclass(frozen=True)
@@ -157,6 +165,13 @@ class Image:
     disk: Path
     kernel: Path
     initrd: Path
+
+    def disk_with(self, file_system: str) -> Path:
+        """Few scenarios need a root on XFS or btrfs, so those disks are made at their first use."""
+        disk = self.disk if file_system == "ext4" else self.disk.with_name(f"disk-{file_system}")
+        if not disk.exists():
+            _make_disk(self.root, disk, file_system)
+        return disk
 
 
 def lacking() -> str:
@@ -207,11 +222,15 @@ def _unpacked(kernel: bytes) -> bytes:
 def _pack(image: Image) -> None:
     image.kernel.write_bytes(_unpacked(next(image.root.glob("boot/vmlinuz-*")).read_bytes()))
     shutil.copy(image.root / "boot/initrd", image.initrd)
-    unfinished = image.disk.with_suffix(".new")
-    unfinished.unlink(missing_ok=True)
-    making = ["mke2fs", "-q", "-t", "ext4", "-b", "4096"]
-    subprocess.run([*making, "-d", image.root, unfinished, f"{DISK_BYTES // 1024}k"], check=True)
-    unfinished.rename(image.disk)
+    _make_disk(image.root, image.disk, "ext4")
+
+
+def _make_disk(root: Path, disk: Path, file_system: str) -> None:
+    unfinished = disk.with_suffix(".new")
+    with unfinished.open("wb") as file:
+        file.truncate(DISK_BYTES)
+    subprocess.run(["sh", "-ec", _FILLING[file_system], "-", root, unfinished], check=True)
+    unfinished.rename(disk)
 
 
 if __name__ == "__main__" and not lacking():

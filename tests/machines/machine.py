@@ -66,7 +66,7 @@ class Machine:
         self.folder, self.cgroup = lab.work / name, lab.cgroup / name
         self.folder.mkdir()
         self.cgroup.mkdir()
-        self.root_disk = Disk(self, "root", DISK_BYTES, lab.image.disk)
+        self.root_disk = Disk(self, "root", DISK_BYTES, lab.image.disk_with(model.root))
         self.own_disk = Disk(self, f"own-{name}", OWN_DISK_BYTES)
         self._disks = (self.root_disk, self.own_disk)
         self.pool = None
@@ -107,7 +107,7 @@ class Machine:
             -device virtio-rng -device i6300esb -smp {self.lab.processors}"""
         own = f"lab_name={self.name} lab_address={self.address} lab_mounts={','.join(self.mounts)}"
         qemu = [*self.lab.clock.wrapper(), "qemu-system-x86_64"]
-        return [*qemu, *options.split(), "-append", f"{_KERNEL_WORDS} {own}"]
+        return [*qemu, *options.split(), "-append", f"{_KERNEL_WORDS} {own} lab_root={self.model.root}"]
 
     def _start_disks(self):
         """Returns qemu's arguments. The initial RAM disk finds the root disk and the mounts by their order."""

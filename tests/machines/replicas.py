@@ -17,7 +17,7 @@ from functools import partial
 from typing import NamedTuple
 
 from tests.machines.cluster import until
-from tests.machines.lab import HUB, at_once
+from tests.machines.lab import at_once
 from tests.machines.pools import PoolFile, SpareDisk
 
 VOLUME, PATH, ADDRESS = "ledger", "/srv/ledger", "10.0.0.60"
@@ -288,6 +288,13 @@ class Replicas:
         self.gives_up(standby)
         return holder, standby
 
+    def with_holder(self, name):
+        """Like `settle`, but first moves the volume to this host."""
+        if (hosts := self.settle())[0].name == name:
+            return hosts
+        self.hub(f"volstore volume move {VOLUME} {name}")
+        return self.settle()
+
     # Checks
 
     def lost(self, holder):
@@ -353,13 +360,13 @@ class Replicas:
 
         def heal_host(host):
             host.link(up=True)
-            if not host.is_on:
+            if not (host.is_on and host.root_disk.works):
                 host.boot()
             host.pause(False)
             self.on(host, "ip neigh flush dev eth0 nud permanent; while ip rule del pref 7; do :; done")
             host.pool.restore()
 
-        if not self.hub(f"ss -Hltn src {HUB}:4646"):
+        if not self.hub("ss -Hltn sport = :4646"):
             self.cluster.start_server()
         at_once(*(partial(heal_host, host) for host in self.hosts.values()))
         self.link_between(up=True)

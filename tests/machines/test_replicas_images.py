@@ -7,12 +7,13 @@ from contextlib import contextmanager
 
 import pytest
 
+from tests.hosts.host import CHECKOUT
 from tests.machines.cluster import until
 from tests.machines.lab import at_once
-from tests.machines.machine import Machine
 from tests.machines.pools import FILE
 from tests.machines.replicas import PATH, VOLUME
-from tests.machines.test_replicas_storage import cures, take_image, times_gone_back, with_holder, write_marked_file
+from tests.machines.test_replicas_storage import cures, take_image, times_gone_back, write_marked_file
+from tests.machines.three_hosts import SHARED_DISK
 from volstore.node.replicas.comparing import BLOCK, PIECE
 
 # This prints where a file has a text: as a block of that file, and as a block of its disk. The ioctl is FIBMAP.
@@ -25,37 +26,42 @@ for start in range(0, os.fstat(file).st_size, len(buffer)):
         print(block, int.from_bytes(fcntl.ioctl(file, 1, block.to_bytes(4, sys.byteorder)), sys.byteorder))
         sys.exit()
 sys.exit("the file lacks the text")"""
+_CHECKSUM = f"dd if={PATH}/marked bs=2M iflag=direct status=none | md5sum"
 
 
 @contextmanager
-def bad_sector_below_the_pool_file(replicas, holder):
-    """The sector is in the middle of the volume's file `marked`."""
-    locating = shlex.join(["python3", "-ISc", _LOCATE, FILE, write_marked_file(replicas, holder)])
-    in_file, on_disk = map(int, replicas.on(holder, locating).split())
-    holder.root_disk.set_bad_sectors(on_disk * 4096)
+def bad_sector_below_the_pool_file(replicas, host, writer=None):
+    """The sector is in the middle of the volume's file `marked`, and its bytes are gone for good. The file is written
+    by `writer`, if that is another host. Yields the file's checksum."""
+    locating = shlex.join(["python3", "-ISc", _LOCATE, FILE, write_marked_file(replicas, writer or host)])
+    written = replicas.on(writer or host, _CHECKSUM)
+    in_file, on_disk = map(int, replicas.on(host, locating).split())
+    replicas.on(host, f"dd if=/dev/zero of={FILE} bs=4k seek={in_file} count=1 oflag=direct conv=notrunc,fsync")
+    host.root_disk.set_bad_sectors(on_disk * 4096)
     try:
         reading = f"dd if={FILE} of=/dev/null bs=4k skip={in_file} count=1 iflag=direct"
-        assert not replicas.succeeds(holder, reading), "the sector can still be read"
-        yield
+        assert not replicas.succeeds(host, reading), "the sector can still be read"
+        yield written
     finally:
-        holder.root_disk.set_bad_sectors()
+        host.root_disk.set_bad_sectors()
 
 
-@pytest.mark.parametrize("restart", [Machine.reboot, Machine.boot], ids=["reboot", "power_cut"])
-def test_a_standby_that_restarts_gets_only_what_it_has_missed(replicas, restart):
-    holder, standby = with_holder(replicas, "b")
+@pytest.mark.parametrize("is_orderly", [True, False], ids=["reboot", "power_cut"])
+def test_a_standby_that_restarts_is_resynced_whole_only_after_a_power_cut(replicas, is_orderly):
+    holder, standby = replicas.with_holder("b")
     run = replicas.writes(holder)
     replicas.on(holder, "dmesg -c >/dev/null")
-    restart(standby)
+    (standby.reboot if is_orderly else standby.boot)()
     replicas.compare_copies()
     kibibytes = re.findall(r"Began resync as SyncSource \(will sync (\d+) KB", replicas.on(holder, "dmesg"))
-    assert 0 < sum(map(int, kibibytes)) < 32 * 1024, f"of 64 MiB, the resyncs had these KiB: {kibibytes}"
+    mebibytes = sum(map(int, kibibytes)) / 1024
+    assert 0 < mebibytes < 32 if is_orderly else mebibytes >= 64, f"of 64 MiB, the resyncs had these KiB: {kibibytes}"
     assert (times_gone_back(replicas, standby), replicas.writes(holder)) == (0, run)
 
 
 def test_a_standby_from_a_disk_image_gets_the_file_that_its_image_lacks(replicas):
     image = replicas.lab.work / replicas.new_name("image")
-    holder, standby = with_holder(replicas, "b")
+    holder, standby = replicas.with_holder("b")
     take_image(replicas, standby, image)
     written = replicas.on(holder, f"head -c 8M /dev/urandom | tee {PATH}/newer | md5sum; sync -f {PATH}")
     replicas.writes(holder)  # After these syncs, the holder no longer counts the file as missed.
@@ -108,7 +114,7 @@ def test_the_manuals_steps_keep_the_newer_file_when_an_image_could_pass_for_curr
 
 def test_a_holder_that_reads_a_bad_sector_hands_over_and_health_has_the_cure(replicas):
     """A resync compares checksums, so it meets the sector on its target too."""
-    holder, standby = with_holder(replicas, "a")
+    holder, standby = replicas.with_holder("a")
     with bad_sector_below_the_pool_file(replicas, holder):
         holder.run(f"dd if={PATH}/marked of=/dev/null bs=64k iflag=direct", timeout=180)  # The reader may be killed.
         run = replicas.writes(standby)
@@ -119,7 +125,7 @@ def test_a_holder_that_reads_a_bad_sector_hands_over_and_health_has_the_cure(rep
 
 
 def test_a_bad_sector_of_the_only_whole_copy_can_be_given_up_in_a_pool_file(replicas):
-    holder, standby = with_holder(replicas, "a")
+    holder, standby = replicas.with_holder("a")
     replicas.link_between(up=False)
     replicas.goes_on_alone(holder)
     with bad_sector_below_the_pool_file(replicas, holder):
@@ -132,6 +138,23 @@ def test_a_bad_sector_of_the_only_whole_copy_can_be_given_up_in_a_pool_file(repl
         replicas.in_step()
     replicas.compare_copies()
     assert replicas.writes(holder) == run
+
+
+def test_the_bytes_of_a_bad_sector_come_back_from_the_former_holder(replicas):
+    former, heir = replicas.with_holder("b")
+    with bad_sector_below_the_pool_file(replicas, heir, writer=former) as written:
+        former.power_cut()
+        replicas.serves(heir)
+        former.boot()
+        save, discard = cures(replicas, "No other copy is whole")
+        replicas.on(former, f"{save}; dd if={re.search('of=([^ ]+)', save)[1]} of={SHARED_DISK} conv=fsync")
+        offset, length, device = re.search(r"--offset=(\d+) --length=(\d+) -- (\S+)$", discard).groups()
+        replicas.on(heir, f"dd if={SHARED_DISK} of=/root/saved bs={length} count=1 iflag=direct")
+        writing = re.search("`(dd if=SAVED .*?)`", (CHECKOUT / "docs/replicated.md").read_text())[1]
+        replicas.writes(heir)
+        replicas.on(heir, writing.replace("SAVED", "/root/saved").replace("DEVICE", device).replace("BYTE", offset))
+    replicas.compare_copies()  # A real disk replaces a bad sector at a write. Here the end of the block above does.
+    assert replicas.on(heir, _CHECKSUM) == written
 
 
 def test_a_comparison_of_two_pieces_finds_the_rot_at_their_ends(replicas):

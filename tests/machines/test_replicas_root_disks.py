@@ -14,10 +14,7 @@ SETTINGS = "cat /proc/sys/kernel/panic; grep errors= /proc/fs/ext4/vda/options; 
 
 def with_a_as(replicas, role):
     """Returns the hosts a and b."""
-    name = "a" if role == "holder" else "b"
-    if replicas.settle()[0].name != name:
-        replicas.hub(f"volstore volume move {VOLUME} {name}")
-        replicas.settle()
+    replicas.with_holder("a" if role == "holder" else "b")
     return replicas.hosts["a"], replicas.hosts["b"]
 
 
@@ -75,6 +72,32 @@ def test_without_the_reset_health_advises_and_a_fence_frees_the_volume(replicas,
     assert a.resets() == resets
     a.boot()
     replicas.until(lambda: not replicas.cluster.run("volstore node fence --off a").returncode, "the fence ends")
+    replicas.compare_copies()
+
+
+def test_a_holder_that_returns_before_any_takeover_does_not_give_its_holes_to_the_other_copy(replicas):
+    """Nothing stands by. DRBD would take a primary that has merely crashed as the source of the resync."""
+    a, b = with_a_as(replicas, "holder")
+    replicas.stop_writer(b)
+    resets = a.resets()
+    begin_large_file(replicas, a)
+    a.root_disk.switch_off()
+    replicas.until(lambda: a.resets() > resets, "a has ended itself")
+    a.boot()
+    replicas.serves(a)
+    replicas.start_writer(b)
+    replicas.compare_copies()
+
+
+def test_a_move_from_a_sick_holder_advises_to_switch_it_off(replicas):
+    a, b = with_a_as(replicas, "holder")
+    replicas.on(a, "systemctl stop volstore-reset")
+    a.root_disk.switch_off()
+    moving = replicas.cluster.run(f"volstore volume move --wait 40s {VOLUME} b")
+    assert (moving.returncode, "switch that host off" in moving.stdout) == (1, True), moving.stdout
+    a.power_cut()
+    replicas.serves(b)
+    a.boot()
     replicas.compare_copies()
 
 

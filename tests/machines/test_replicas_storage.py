@@ -53,12 +53,6 @@ def cures(replicas, words):
     return re.findall("`(.*?)`", line)
 
 
-def with_holder(replicas, name):
-    if replicas.settle()[0].name != name:
-        replicas.hub(f"volstore volume move {VOLUME} {name}")
-    return replicas.settle()
-
-
 def compared(replicas):
     def result():
         found = replicas.cluster.api("GET", f"/v1/volume/csi/{VOLUME}/copies")["Comparison"]
@@ -114,7 +108,7 @@ def test_after_a_power_cut_a_holder_from_an_image_does_not_overwrite_the_standby
 
 
 def test_the_only_current_copy_goes_back_with_its_pool_and_a_person_chooses(replicas, image):
-    holder, standby = with_holder(replicas, "b")
+    holder, standby = replicas.with_holder("b")
     take_image(replicas, holder, image)
     before = set(replicas.records())
     replicas.link_between(up=False)
@@ -142,7 +136,7 @@ def test_a_comparison_finds_a_rotten_block_and_a_person_chooses_the_copy_that_is
 
 
 def test_a_comparison_finds_an_unreadable_standby(replicas):
-    holder, standby = with_holder(replicas, "a")
+    holder, standby = replicas.with_holder("a")
     run = replicas.writes(holder)
     spoil_sector(replicas, standby, write_marked_file(replicas, holder))
     try:
@@ -155,13 +149,13 @@ def test_a_comparison_finds_an_unreadable_standby(replicas):
 
 
 def test_the_only_whole_copy_serves_with_a_bad_sector_until_a_person_gives_that_sector_up(replicas):
-    holder, _ = with_holder(replicas, "b")
+    holder, _ = replicas.with_holder("b")
     replicas.link_between(up=False)
     replicas.goes_on_alone(holder)
     spoil_sector(replicas, holder, write_marked_file(replicas, holder))
     try:
         replicas.link_between(up=True)
-        (discard,) = cures(replicas, "No other copy is whole")
+        _, discard = cures(replicas, "No other copy is whole")
         run = replicas.writes(holder)
         replicas.stays(lambda: replicas.writes(holder) == run, "the service goes on")
         offset, device = re.search(r"--offset=(\d+) .* (\S+)$", discard).groups()

@@ -1,10 +1,12 @@
 """Draws the events of each month from the seed, and lives through them.
 
-A month opens with one event of openings.py. Then up to two faults and two jobs of upkeep overlap. When
-they have ended, the laws are checked. The seed decides the events and their lengths, but not their exact timing.
+A month opens with one event of openings.py, which is a failed root disk in every second month. Then up to two faults
+and two jobs of upkeep overlap. When they have ended, the laws are checked. The seed decides the events and their
+lengths, but not their exact timing.
 """
 
 import contextlib
+import itertools
 import threading
 import time
 from collections import Counter
@@ -23,10 +25,9 @@ _GRAVE_OPENINGS = [
     openings.damaged_backup_target,
     openings.careless_update,
 ]
-"""These have cost data in a release, so they come first."""
+"""These have cost data in a release, so they come before the other openings."""
 _OPENINGS = [
     *[openings.pulled_plug] * 2,
-    *openings.OF_ROOT_DISKS,
     openings.failed_disk,
     openings.full_pool,
     openings.full_root_disk,
@@ -57,7 +58,8 @@ def _deck(random, *piles):
 class Months:
     def __init__(self, site, seed):
         self._site, self._random = site, Random(seed)
-        self._openings = _deck(self._random, _GRAVE_OPENINGS, _OPENINGS)
+        decks = _deck(self._random, openings.OF_ROOT_DISKS), _deck(self._random, _GRAVE_OPENINGS, _OPENINGS)
+        self._openings = map(next, itertools.cycle(decks))
         self._faults, self._upkeep = _deck(self._random, _FAULTS), _deck(self._random, _UPKEEP)
         self._turns = {name: threading.Lock() for name in (*site.hosts, "target")}
         self.happened, self.refused = Counter(), Counter()
