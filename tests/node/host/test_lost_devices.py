@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -90,3 +91,12 @@ async def test_a_namespace_that_has_ended_leaves_no_other_one_open(tmp_path: Pat
             await lost_devices._forbid_elsewhere(ours.device, lambda mount: True)
         (after,) = mounts_of(staying).at(str(tmp_path))
         assert after.options - ours.options == {"nodev"}
+
+
+async def test_a_target_that_its_plugin_unmounts_meanwhile_does_not_end_the_node_agent(tmp_path, monkeypatch) -> None:
+    """The caller logs an OSError, and tries again if the target is still there."""
+    monkeypatch.setattr(lost_devices.syscalls, "bind", lambda source, target: None)
+    paths = SimpleNamespace(target=lambda key, item: str(tmp_path))
+    record = SimpleNamespace(key=None, targets={"a1": SimpleNamespace(path="")})
+    with pytest.raises(OSError, match="was unmounted meanwhile"):
+        await lost_devices.block(paths, record, "a1")

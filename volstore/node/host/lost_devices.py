@@ -48,6 +48,8 @@ async def block(paths: Paths, record: Record, item: str) -> None:
     if not mountinfo.read().at(target):  # The plugin has made a device node there, and only a mount can have options.
         syscalls.bind(target, target)
     table = mountinfo.read()
+    if not table.at(target):  # The plugin may be removing the target at this moment.
+        raise OSError(f"{target} was unmounted meanwhile")
     ours = table.at(target)[-1]
     ends = tuple(filter(None, (target.removeprefix(paths.base), path)))
 
