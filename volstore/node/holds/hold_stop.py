@@ -62,7 +62,7 @@ async def containers_by_target(
     own, found = container_of(os.getpid()), {target: dict[Container, bool]() for target in targets}
     for target, users in (await hold_users.mounted_by(table, base, targets)).items():
         for namespace in users:
-            can_write = hold_users.can_write(namespace, table, target)
+            can_write = hold_users.can_write(namespace, table.at(target)[-1])
             for directory in namespace.residents:
                 if (container := container_of(int(directory.name))) and container != own:
                     found[target][container] = can_write or found[target].get(container, False)

@@ -73,10 +73,10 @@ async def mounted_by(table: MountTable, base: str, targets: Collection[str]) -> 
     return users
 
 
-def can_write(namespace: Namespace, table: MountTable, target: str) -> bool:
+def can_write(namespace: Namespace, target: Mount) -> bool:
     """Return whether the namespace has a writable mount of the target, or of a part of it."""
-    by_origin = {mount.origin: [target] for mount in table.at(target)[-1:]}
-    return any(not mount.read_only for mount in namespace.mounts() if _shown_by(mount, by_origin))
+    shown = (mount for mount in namespace.mounts(target.device) if Path(mount.root).is_relative_to(target.root))
+    return any(not mount.read_only for mount in shown)
 
 
 def _mounted_in(
