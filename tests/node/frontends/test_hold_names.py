@@ -30,7 +30,7 @@ def test_a_container_is_looked_for_until_it_runs_and_then_no_more(monkeypatch, s
 
     async def search(table, base, targets):
         searches.append(targets)
-        return {"/t": {CONTAINER: True} if len(searches) > starts_in_round else {}}
+        return {"/t": {CONTAINER} if len(searches) > starts_in_round else set()}
 
     async def container_name(container):
         if name is None:

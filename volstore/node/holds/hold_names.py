@@ -22,7 +22,7 @@ from volstore.node.holds.hold_store import RUN, Hold
 from volstore.node.holds.holds import Holds
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.work import is_hold
-from volstore.protocol.volume_users import CONTAINER, FSTAB, READING_CONTAINER, SERVICE, User
+from volstore.protocol.volume_users import CONTAINER, FSTAB, SERVICE, User
 
 PAUSE_SECONDS = 1.0
 """How long to wait before each search. A container needs about this long to start after its volume is mounted."""
@@ -103,20 +103,17 @@ class HoldNames:
             log.warning("users_not_found", reason=str(error))
             return {}
         drivers = {hold_stop.container_behind(plugin.settings.socket) for plugin in self._reconciler.plugins.all()}
-        names = {each: await _name_of(each) for each in set[Container]().union(*found.values()) - drivers}
+        users = {container: await _named(container) for container in set[Container]().union(*found.values()) - drivers}
         return {
-            target: [
-                User(CONTAINER if can_write else READING_CONTAINER, names[container], engine=container.engine)
-                for container, can_write in containers.items()
-                if container in names
-            ]
+            target: [users[container] for container in containers if container in users]
             for target, containers in found.items()
         }
 
 
-async def _name_of(container: Container) -> str:
+async def _named(container: Container) -> User:
     try:
-        return await hold_starters.container_name(container)
+        name = await hold_starters.container_name(container)
     except hold_starters.NotAnswered as error:
         log.info("container_not_named", container=container.id[:12], reason=str(error))
-        return container.id[:12]  # The engines' commands accept a short ID in place of a name.
+        name = container.id[:12]  # The engines' commands accept a short ID in place of a name.
+    return User(CONTAINER, name, engine=container.engine)
