@@ -9,7 +9,7 @@ from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.core.wording import for_people
-from volstore.protocol.volume_users import USED_BY, User, number_of
+from volstore.protocol.volume_users import USED_BY, User, count_users, reported_users
 
 PG = User("container", "pg", engine="docker")
 DEREGISTER = DeregisterVolume("default", "v")
@@ -61,4 +61,10 @@ def test_the_users_of_another_namespace_are_not_named():
     [("", 1), ("service", 1), ("container service", 1), ("container container service", 2), ("fstab service", 2)],
 )
 def test_a_service_is_no_further_user_beside_its_containers(kinds, number):
-    assert number_of([User(kind) for kind in kinds.split()]) == number
+    assert count_users({USED_BY: [User(kind).reported() for kind in kinds.split()]}) == (0, number)
+
+
+@pytest.mark.parametrize(("beside", "writers"), [("", 0), ("service", 1), ("container service", 1)])
+def test_a_reading_container_is_no_writer_and_the_history_has_it_as_any_container(beside, writers):
+    stub = {USED_BY: [User(kind).reported() for kind in ("reading-container", *beside.split())]}
+    assert (count_users(stub), reported_users(stub)[0]) == ((1, writers), User("container"))

@@ -60,6 +60,19 @@ def test_data_follows_a_container_to_the_other_host_and_engine(lab, a, b):
     assert "anonymous" in a.container("docker", "--volume-driver", "volstore", "-v", "/x", "bb", "true").stdout
 
 
+def test_a_container_with_a_read_only_mount_counts_as_a_reader(lab, a):
+    def counts():
+        overview = lab.api("GET", "/v1/volume/csi/counted/overview")["Overview"]
+        return overview["Readers"], overview["Writers"]
+
+    starting = f"docker run -d {QUIET} --volume-driver volstore --name {{}} -v counted:/data:{{}} bb sleep 999"
+    a.sh(f"{starting.format('writer', 'rw')}; {starting.format('browser', 'ro')}")
+    until(lambda: counts() == (1, 1), "one reader and one writer")
+    a.sh(f"docker rm -f browser; {starting.format('browser', 'rw')}")
+    until(lambda: counts() == (0, 2), "two writers")
+    a.sh("docker rm -f browser writer")
+
+
 def test_compose_and_prune_delete_only_what_the_class_allows(lab, a, b):
     install_compose(a)
     a.write("/root/p/docker-compose.yml", COMPOSE)

@@ -23,6 +23,9 @@ MOUNT_JOB = "mount"
 
 CONTAINER, SERVICE, FSTAB, MOUNT = "container", "service", "fstab", "mount"
 """The kinds of users: a container, a `volstore run`, a mount by mount(8), and a `volstore mount`."""
+READING_CONTAINER = "reading-container"
+"""A container whose mounts of the volume are all read-only. Only node agents use this kind. They report it as a
+CONTAINER with a flag, because servers of all releases must record the same users in a volume's history."""
 UNKNOWN = "unknown"
 """The kind of a user that an older node agent hasn't described."""
 MOST_USERS = 5
@@ -58,7 +61,9 @@ class User(NamedTuple):
             return f"mount {self.path}" if self.path else "a mount"
         return "a backup" if self == BACKUP_USER else "a container, service or mount"
 
-    def reported(self) -> dict[str, str]:
+    def reported(self) -> dict[str, str | bool]:
+        if self.kind == READING_CONTAINER:
+            return self._replace(kind=CONTAINER).reported() | {"ReadOnly": True}
         return {"Kind": self.kind, "Name": self.name, "Path": self.path, "Engine": self.engine}
 
     def ending(self) -> str:
@@ -110,11 +115,14 @@ def users_of(allocation_id: str, job_id: str, stub: Mapping[str, Any] | None) ->
     return []
 
 
-def number_of(users: Sequence[User]) -> int:
-    """Count the programs that share one claim. A service or a mount isn't added to the containers, because they usually
-    get the volume through it."""
+def count_users(stub: Mapping[str, Any]) -> tuple[int, int]:
+    """Count the programs that share an allocation's claim: the containers that can only read, and all others. A service
+    or a mount isn't added to the other containers, because they usually get the volume through it."""
+    if not (users := reported_users(stub)):
+        return 0, 1
+    readers = sum(isinstance(entry, dict) and entry.get("ReadOnly") is True for entry in stub[USED_BY][:MOST_USERS])
     containers = sum(user.kind == CONTAINER for user in users)
-    return max(containers, len(users) - containers, 1)
+    return readers, max(containers - readers, len(users) - containers)
 
 
 def listed(words: Sequence[str], total: int = 0) -> str:

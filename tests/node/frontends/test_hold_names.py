@@ -16,23 +16,28 @@ CONTAINER = hold_stop.Container("docker", "c" * 64)
 
 
 @pytest.mark.parametrize(
-    ("starts_in_round", "name", "expected"),
+    ("starts_in_round", "name", "can_write", "expected"),
     [
-        (2, "pg", User("container", "pg", engine="docker")),
-        (0, None, User("container", "c" * 12, engine="docker")),
-        (99, "pg", User("container")),
+        (2, "pg", True, User("container", "pg", engine="docker")),
+        (2, "pg", False, User("reading-container", "pg", engine="docker")),
+        (0, None, True, User("container", "c" * 12, engine="docker")),
+        (99, "pg", True, User("container")),
     ],
 )
-def test_a_container_is_looked_for_until_it_runs_and_then_no_more(monkeypatch, starts_in_round, name, expected):
+def test_a_container_is_looked_for_until_it_runs_and_then_no_more(
+    monkeypatch, starts_in_round, name, can_write, expected
+):
+    """Until the engine has named it, the container is still starting, and has the host's writable mounts."""
     key = HoldKey("container", "m", "default", "db")
     hold = Hold(key=key, boot_id="b", allocation_id=HOLD_SUFFIX, target="/t", directory="/t", origin=("", ""))
-    searches, told = [], []
+    searches, named, told = [], [], []
 
     async def search(table, base, targets):
         searches.append(targets)
-        return {"/t": {CONTAINER} if len(searches) > starts_in_round else set()}
+        return {"/t": {CONTAINER: can_write or not named} if len(searches) > starts_in_round else {}}
 
     async def container_name(container):
+        named.append(container)
         if name is None:
             raise hold_starters.NotAnswered("Docker has ended")
         return name
@@ -44,7 +49,7 @@ def test_a_container_is_looked_for_until_it_runs_and_then_no_more(monkeypatch, s
     names = hold_names.HoldNames(reconciler, holds)
     for _ in range(hold_names.TRIES + 2):
         asyncio.run(names.look())
-    assert (told, len(searches)) == ([[expected]], min(starts_in_round + 1, hold_names.TRIES))
+    assert (told, len(searches)) == ([[expected]], min(starts_in_round + 2, hold_names.TRIES))
 
 
 @needs_root

@@ -7,7 +7,7 @@ gather these facts from the tables of disks, snapshots, attachments and allocati
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from functools import partial
 from itertools import chain, islice
 
@@ -38,7 +38,7 @@ from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import holder_words, host_name, users_behind
 from volstore.http import toolkit as http
 from volstore.protocol.plugin_properties import INCONSISTENT
-from volstore.protocol.volume_users import HOLD_SUFFIX, listed, number_of
+from volstore.protocol.volume_users import HOLD_SUFFIX, count_users, listed
 
 PAGE = 500
 MOST_HOLDERS = 200
@@ -74,7 +74,7 @@ class OverviewView(View):
     - `Copies` is empty, and `Comparison` is null, unless the volume is replicated.
     - `Holder` says in words who has the volume, and is empty if nobody has it.
     - `LocalTo` names the node whose own storage holds the disk, and is empty if the disk isn't tied to a node.
-    - `Readers` and `Writers` count the users of the read and of the write claims: a host's containers share one claim.
+    - `Readers` and `Writers` count users and not claims, because a host's containers share one claim.
     - `Size` is in bytes, and is 0 if it is unknown.
     - `Stuck` says why the volume can't leave a node, and is empty if it can.
     - `TakenBytes` is the space that the disk takes, mounted or not. It is null if the plugin doesn't say.
@@ -174,9 +174,15 @@ def _holder_text(state: State, volume: Volume, attachments: list[Attachment]) ->
     return listed([f"{how} {host_name(state, node_id)}" for how, node_id in moving])
 
 
-def _count_users(state: State, claims: Mapping[str, Claim]) -> int:
+def _readers_and_writers(state: State, volume: Volume) -> tuple[int, int]:
     """Only the claim of a node agent's holds can have several users."""
-    return sum(number_of(users_behind(state, claim)) if id.endswith(HOLD_SUFFIX) else 1 for id, claim in claims.items())
+    total = writers = 0
+    for id in chain(volume.read_claims, volume.write_claims):
+        allocation = state.allocation(id) if id.endswith(HOLD_SUFFIX) else None
+        readers, others = (0, 1) if allocation is None else count_users(allocation.stub)
+        total += readers + others
+        writers += others if id in volume.write_claims else 0
+    return total - writers, writers
 
 
 def why_stuck(state: State, volume: Volume) -> str:
@@ -240,6 +246,7 @@ def _use_view(usage: Usage) -> UseView:
 
 def overview_of(state: State, board: Board, stored: StorageBoard, volume: Volume) -> OverviewView:
     usage = usage_of(state, board, volume)
+    readers, writers = _readers_and_writers(state, volume)
     return OverviewView(
         class_=class_of(state, volume),
         comparison=comparison_of(state, disk) if (disk := state.replicas.of(volume)) else None,
@@ -251,12 +258,12 @@ def overview_of(state: State, board: Board, stored: StorageBoard, volume: Volume
         last_snapshot=_last_snapshot(state, volume),
         local_to=host_name(state, home) if (home := _home_of(state, volume)) else "",
         namespace=volume.namespace,
-        readers=_count_users(state, volume.read_claims),
+        readers=readers,
         size=known_size(state, volume) or volume.requested_capacity_min,
         stuck=why_stuck(state, volume),
         taken_bytes=stored.disk_bytes(volume.plugin_id, volume.external_id, time.monotonic()),
         use=None if usage is None else _use_view(usage),
-        writers=_count_users(state, volume.write_claims),
+        writers=writers,
     )
 
 

@@ -22,7 +22,7 @@ from volstore.node.holds.hold_store import RUN, Hold
 from volstore.node.holds.holds import Holds
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.work import is_hold
-from volstore.protocol.volume_users import CONTAINER, FSTAB, SERVICE, User
+from volstore.protocol.volume_users import CONTAINER, FSTAB, READING_CONTAINER, SERVICE, User
 
 PAUSE_SECONDS = 1.0
 """How long to wait before each search. A container needs about this long to start after its volume is mounted."""
@@ -96,24 +96,33 @@ class HoldNames:
             users |= {user_of_process(hold.key.kind, hold.owner.pid, hold.path) for hold in holds if hold.owner}
             self._holds.name_users(allocation_id, sorted(users))
 
-    async def _containers_at(self, targets: set[str]) -> dict[str, list[User]]:
+    async def _search(self, targets: set[str]) -> dict[str, dict[Container, bool]]:
         try:
-            found = await hold_stop.containers_by_target(self._reconciler.table(), self._reconciler.paths.base, targets)
+            return await hold_stop.containers_by_target(self._reconciler.table(), self._reconciler.paths.base, targets)
         except OSError as error:
             log.warning("users_not_found", reason=str(error))
             return {}
+
+    async def _containers_at(self, targets: set[str]) -> dict[str, list[User]]:
+        found = await self._search(targets)
         drivers = {hold_stop.container_behind(plugin.settings.socket) for plugin in self._reconciler.plugins.all()}
-        users = {container: await _named(container) for container in set[Container]().union(*found.values()) - drivers}
+        names = {each: await _name_of(each) for each in set[Container]().union(*found.values()) - drivers}
+        # During its start, a container still has copies of the host's writable mounts. An engine gives the name only
+        # after the start, so a second search sees the mounts that stay.
+        started = await self._search(targets) if names else {}
         return {
-            target: [users[container] for container in containers if container in users]
+            target: [
+                User(CONTAINER if can_write else READING_CONTAINER, names[container], engine=container.engine)
+                for container, can_write in (containers | started.get(target, {})).items()
+                if container in names
+            ]
             for target, containers in found.items()
         }
 
 
-async def _named(container: Container) -> User:
+async def _name_of(container: Container) -> str:
     try:
-        name = await hold_starters.container_name(container)
+        return await hold_starters.container_name(container)
     except hold_starters.NotAnswered as error:
         log.info("container_not_named", container=container.id[:12], reason=str(error))
-        name = container.id[:12]  # The engines' commands accept a short ID in place of a name.
-    return User(CONTAINER, name, engine=container.engine)
+        return container.id[:12]  # The engines' commands accept a short ID in place of a name.

@@ -55,12 +55,17 @@ async def containers_using(table: MountTable, base: str, targets: Collection[str
     }
 
 
-async def containers_by_target(table: MountTable, base: str, targets: Collection[str]) -> dict[str, set[Container]]:
-    """Return the containers that have mounted each target. Raises OSError."""
-    own, found = container_of(os.getpid()), {}
+async def containers_by_target(
+    table: MountTable, base: str, targets: Collection[str]
+) -> dict[str, dict[Container, bool]]:
+    """Return the containers that have mounted each target, and whether each can write there. Raises OSError."""
+    own, found = container_of(os.getpid()), {target: dict[Container, bool]() for target in targets}
     for target, users in (await hold_users.mounted_by(table, base, targets)).items():
-        pids = (int(directory.name) for namespace in users for directory in namespace.residents)
-        found[target] = {container for container in map(container_of, pids) if container and container != own}
+        for namespace in users:
+            can_write = hold_users.can_write(namespace, table.at(target)[-1])
+            for directory in namespace.residents:
+                if (container := container_of(int(directory.name))) and container != own:
+                    found[target][container] = can_write or found[target].get(container, False)
     return found
 
 

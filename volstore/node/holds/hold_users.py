@@ -73,6 +73,12 @@ async def mounted_by(table: MountTable, base: str, targets: Collection[str]) -> 
     return users
 
 
+def can_write(namespace: Namespace, target: Mount) -> bool:
+    """Return whether the namespace has a writable mount of the target, or of a part of it."""
+    shown = (mount for mount in namespace.mounts(target.device) if Path(mount.root).is_relative_to(target.root))
+    return any(not mount.read_only for mount in shown)
+
+
 def _mounted_in(
     namespace: Namespace, base: str, by_origin: dict[tuple[str, str], list[str]], at_home: dict[str, list[str]]
 ) -> Iterator[str]:

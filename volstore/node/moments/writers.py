@@ -14,8 +14,6 @@ from pathlib import Path
 
 from volstore.linux.engines import containers
 from volstore.linux.engines.containers import Running
-from volstore.linux.mounts.mountinfo import Mount
-from volstore.linux.mounts.namespaces import Namespace
 from volstore.linux.process import cgroups
 from volstore.node.holds import hold_containers, hold_starters, hold_stop, hold_users
 from volstore.node.holds.hold_starters import NotAnswered
@@ -96,7 +94,7 @@ async def _containers(reconciler: Reconciler, targets: Collection[str]) -> list[
     table, pids = reconciler.table(), set[int]()
     for target, users in (await hold_users.mounted_by(table, reconciler.paths.base, targets)).items():
         for namespace in users:
-            if _may_write(namespace, table.at(target)[-1]):
+            if hold_users.can_write(namespace, table.at(target)[-1]):
                 pids |= {int(process.name) for process in namespace.residents}
     if not pids:
         return []
@@ -106,11 +104,6 @@ async def _containers(reconciler: Reconciler, targets: Collection[str]) -> list[
         for each in containers.every()
         if each.container not in drivers and any(pid in pids for _, pid in each.members)
     ]
-
-
-def _may_write(namespace: Namespace, target: Mount) -> bool:
-    shown = (mount for mount in namespace.mounts(target.device) if Path(mount.root).is_relative_to(target.root))
-    return any(not mount.read_only for mount in shown)
 
 
 async def _add_container(writers: Writers, container: Running) -> None:
