@@ -26,6 +26,7 @@ ADDRESS = "10.0.0.50"
 PATIENT_SERVER = "[Service]\nEnvironment=VOLSTORE_RAFT_MULTIPLIER=5\n"
 """With shorter time-outs, emulated servers elect one leader after another."""
 SHARED_DISK = "/dev/disk/by-id/virtio-shared0"
+SAVE_IMAGES = f"docker save pg | dd of={SHARED_DISK} bs=1M conv=fsync"
 LOAD_IMAGES = f"systemctl start docker; dd if={SHARED_DISK} bs=1M count=8 iflag=direct status=none | docker load"
 _NTFY = f"""import http.server
 class Topic(http.server.BaseHTTPRequestHandler):
@@ -181,7 +182,7 @@ class ThreeHosts:
         """The shared disk stands in for the place from which hosts pull images."""
         change = shlex.quote(f"CMD {json.dumps(['/bin/sh', '-ec', START])}")
         self.on(self.hosts["a"], f"systemctl start docker; docker import -c {change} /busybox.tar {name}")
-        self.on(self.hosts["a"], f"docker save pg | dd of={SHARED_DISK} bs=1M conv=fsync")
+        self.on(self.hosts["a"], SAVE_IMAGES)
         self.on(self.hosts["b"], LOAD_IMAGES)
 
     def run_service(self):

@@ -108,7 +108,7 @@ def _make_database(a, b, c):
     a.sh(f"for version in 1 2; do docker import -c {change} /busybox.tar pg:$version; done")
     unpacking = f"cd /mnt/pg; tar -xf {SHARED_DISK}; mv pg_wal /mnt/wal/; chmod 755 /mnt/wal; ln -s /wal/pg_wal"
     a.sh(f"volstore run --volume wal:/mnt/wal pg /mnt/pg -- sh -ec '{unpacking}'")
-    a.sh(f"docker save pg:1 pg:2 | dd of={SHARED_DISK} bs=1M conv=fsync")
+    a.sh(three_hosts.SAVE_IMAGES)
     b.sh(three_hosts.LOAD_IMAGES)
 
 

@@ -13,7 +13,7 @@ from functools import partial
 from tests.machines import package
 from tests.machines.disks import FAULTS
 from tests.machines.replicas import LVM
-from tests.machines.three_hosts import LOAD_IMAGES
+from tests.machines.three_hosts import LOAD_IMAGES, SAVE_IMAGES
 from tests.machines.year import laws, upkeep
 from tests.machines.year.beginning import HOSTS_OF, SERVICES, prepare_host, storage_of
 
@@ -88,7 +88,9 @@ def _dies_for_good(site, host):
     """The owner follows "One lost host" in docs/tasks.md, and has kept the host's key for WireGuard."""
     volumes = [volume for volume in upkeep.VOLUMES if host in site.roles(volume)]
     node, tunnel = site.tools.copies(volumes[0])[host.name]["NodeID"], host.sh(f"cat {_TUNNEL}")
-    site.use_token_of(next(other for other in site.hosts.values() if other is not host))
+    survivor = next(site.hosts[name] for name in HOSTS_OF["pg"] if name != host.name)
+    site.use_token_of(survivor)
+    survivor.sh(SAVE_IMAGES)
     _lose_root_disk(site, host, FAULTS["dies"])
     joining = re.search(r"volstore setup server --join .*", site.sh(f"volstore node replace {host.name}"))[0]
     host.root_disk.erase()
