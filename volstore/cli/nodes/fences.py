@@ -22,6 +22,7 @@ MUST_BE_RESET = (
     "The host must be off, or be reset before it reaches the storage again. If it was only cut off, paused or "
     "suspended, its kernel sends its waiting writes as soon as it can, and that destroys the next host's data."
 )
+_UNLESS_REPLICATED = "Only a host whose volumes are all replicated may still run, because its copies are cut off."
 
 
 @click.command(
@@ -66,10 +67,11 @@ def fence(client: SyncClient, node_id: str, reason: str, force: bool, power_off:
             confirm(f"This cuts the power of node {node}, with all that runs on it. Go on?", yes)
             echo(f"Node {node} is fenced: {_switch_off(client, f'{path}/power-off', reason)}")
         else:
-            confirm(f"{MUST_BE_RESET}\nIs that certain for node {node}?", yes)
+            warning = f"{MUST_BE_RESET} {_UNLESS_REPLICATED}" if force else MUST_BE_RESET
+            confirm(f"{warning}\nIs that certain for node {node}?", yes)
             client.put(f"{path}/fence", {"Reason": reason, "Force": force})
             echo(f"Node {node} is fenced: its volumes are free for others")
-            complain(f"{MUST_BE_RESET} After its next boot: {command_line('node fence --off', node_id)}")
+            complain(f"{warning} After its next boot: {command_line('node fence --off', node_id)}")
 
 
 def confirm(question: str, yes: bool) -> None:

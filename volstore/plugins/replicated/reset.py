@@ -43,12 +43,11 @@ def has_own_kernel() -> bool:
     return Path("/proc/self/ns/pid").stat().st_ino == _FIRST_PID_NAMESPACE
 
 
-def read_probe(descriptor: int) -> None:
+def read_probe(descriptor: int, block: mmap.mmap) -> None:
     """Raises OSError. Unlike a write, this read also works on a file system that is full or frozen."""
     if os.fstatvfs(descriptor).f_flag & os.ST_RDONLY:
         raise OSError("its file system has become read-only")
-    with mmap.mmap(-1, _BLOCK) as block:
-        os.preadv(descriptor, [block], 0)
+    os.preadv(descriptor, [block], 0)
 
 
 def wait_for_failure(start_read: Callable[[], Future[None]], tick: Callable[[], object]) -> str:
@@ -94,13 +93,15 @@ def _run(command: Command) -> str:
     return done.stdout.strip()
 
 
-def _open_probe() -> int:
-    """The content is random, because btrfs would read a compressed file from memory."""
+def _open_probe() -> Callable[[], None]:
+    """Return a function that reads the probe. Its content is random, because btrfs would read a compressed file from
+    memory. The buffer is made only once, so that a lack of memory can't pass for a failed disk."""
     if not PROBE.exists():
         replace_private(PROBE, os.urandom(_BLOCK))
     descriptor = os.open(PROBE, os.O_RDONLY | os.O_DIRECT | os.O_NOATIME)
-    read_probe(descriptor)  # A fault that outlasts a boot must not reset the host again and again.
-    return descriptor
+    read = partial(read_probe, descriptor, mmap.mmap(-1, _BLOCK))
+    read()  # A fault that outlasts a boot must not reset the host again and again.
+    return read
 
 
 def _reset(why: str) -> None:
@@ -118,7 +119,7 @@ def main() -> None:
     if os.environ.get("RUNTIME_DIRECTORY") != str(RESET_RECORD.parent) or not has_own_kernel():
         sys.exit("Error: this program runs only as volstore-reset.service, and not in a container")
     try:
-        probe = _open_probe()
+        read = _open_probe()
     except OSError as error:
         sys.exit(f"Error: {PROBE}: {error.strerror or error}. Check its disk, and delete that file if it exists")
     # After a kill, the record has the settings from before the first start.
@@ -129,7 +130,7 @@ def main() -> None:
         for change, _ in changes:
             _run(change)
         syscalls.lock_memory()  # This program must not wait for its own code to be read from the failed disk.
-        _reset(wait_for_failure(lambda: threads.start(partial(read_probe, probe)), partial(time.sleep, 1)))
+        _reset(wait_for_failure(partial(threads.start, read), partial(time.sleep, 1)))
     finally:
         for _, undo in changes:
             _run(undo)
