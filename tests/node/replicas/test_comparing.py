@@ -82,9 +82,9 @@ def test_a_read_error_is_narrowed_down_to_its_block(monkeypatch):
 def test_the_counters_belong_to_their_device():
     text = """7800: cs:Unconfigured
 7801: cs:SyncSource ro:Primary/Secondary ds:UpToDate/Inconsistent C r-----
-    ns:1 nr:2 dw:3 dr:4 al:5 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:96
+    ns:1 nr:2 dw:3 dr:4 al:5 bm:0 lo:0 pe:7 ua:0 ap:0 ep:1 wo:f oos:96
 """
-    assert probes.parse_counters(text) == {7801: (3, 96)}
+    assert probes.parse_counters(text) == {7801: (3, 96, 7)}
 
 
 @pytest.mark.parametrize("job", [Comparer.read_through, Comparer.differing_bytes])

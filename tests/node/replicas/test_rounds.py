@@ -1,6 +1,7 @@
 """Single rounds keep each point of "What the node agent must guarantee" in volstore/core/replicas/README.md."""
 
 import asyncio
+from contextlib import nullcontext
 
 import pytest
 from msgspec.structs import replace
@@ -24,6 +25,7 @@ from tests.node.replicas.scripted import (
 )
 from volstore.linux.filesystem.lock_files import locked
 from volstore.node.replicas import drbd, rounds
+from volstore.node.replicas.probes import Counters
 from volstore.protocol.replica_notes import BLANK, CLOSED, SERVING, Link
 from volstore.protocol.replicas import BEHIND, CURRENT, UNPROVEN, Replica, RetiredCopy
 
@@ -352,6 +354,28 @@ async def test_a_device_grows_only_while_its_copies_are_in_step(start, peer_disk
     host = start(OWNER, replace(PRIMARY, peer_disk=peer_disk))
     host.device_size = SIZE // 2
     assert [await host.round() for _ in range(2)] == [["ProvideCopy"], deeds]
+
+
+@pytest.mark.parametrize("command", ["resize", "verify"])
+@pytest.mark.parametrize(("pending", "answers"), [([0], True), ([2, 3, 2], True), ([1, 1, 2, 2], False)])
+async def test_a_command_that_waits_for_all_writes_needs_a_peer_that_answers(start, command, pending, answers):
+    """After the listed numbers of unanswered requests, DRBD misses its peer, and forgets those requests."""
+
+    def counters():
+        if not left:
+            host.seen = FROZEN
+        return {MINOR: Counters(pending=left.pop(0) if left else 0)}
+
+    host, left = start(OWNER, PRIMARY), list(pending)
+    host.device_size = SIZE // 2
+    await host.round()
+    host.counters = counters
+    if command == "resize":
+        await host.round()
+    else:
+        with nullcontext() if answers else pytest.raises(OSError, match="aren't in step"):
+            await host.rounds.verify(0, 4096)
+    assert any(deed.startswith(command) for deed in host.deeds) == answers
 
 
 async def test_a_copy_leaves_a_peer_that_was_replaced(start):

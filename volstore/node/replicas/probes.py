@@ -21,7 +21,7 @@ from volstore.protocol.copy_checks import BadArea
 MARK_SECONDS, PIECE_SECONDS = 30.0, 600.0
 _READ_BYTES, _BLOCK = 2**20, 4096
 _BAD_SECTOR = (errno.EIO, errno.ENODATA, errno.EILSEQ)
-_COUNTERS = re.compile(r"^ *(\d+): cs:.*\n +ns:.* dw:(\d+) .* oos:(\d+)", re.MULTILINE)
+_COUNTERS = re.compile(r"^ *(\d+): cs:.*\n +ns:.* dw:(\d+) .* pe:(\d+) .* oos:(\d+)", re.MULTILINE)
 
 
 class Counters(NamedTuple):
@@ -29,10 +29,13 @@ class Counters(NamedTuple):
 
     written: int = 0
     left: int = 0
+    pending: int = 0
+    """The number of requests that the peer hasn't answered yet."""
 
 
 def parse_counters(text: str) -> dict[int, Counters]:
-    return {int(minor): Counters(int(written), int(left)) for minor, written, left in _COUNTERS.findall(text)}
+    found = (map(int, numbers) for numbers in _COUNTERS.findall(text))
+    return {minor: Counters(written, left, pending) for minor, written, pending, left in found}
 
 
 def _below(minor: int, kind: str) -> tuple[str, Path]:

@@ -49,6 +49,7 @@ REPEAT_SECONDS = 3.0
 UNHEARD_SECONDS = 30.0
 """After so long a silence of the servers, a frozen primary connects without their word. An election is shorter."""
 UNMOUNT_SECONDS = 0.2
+ANSWER_SECONDS = 0.02
 UNLISTED_SECONDS = 60.0
 _PLAIN_COMMANDS = {
     Do.DEMOTE: ("secondary",),
@@ -192,9 +193,23 @@ class Rounds:
     async def verify(self, start: int, end: int) -> None:
         """Have DRBD begin to compare these bytes, between two rounds. Raises OSError."""
         async with self._turn:
-            if (note := self.note) is None or self._commands is None or not self._state(note.minor).in_step:
+            if (note := self.note) is None or self._commands is None or not await self._peer_answers(note.minor):
                 raise OSError("the copies aren't in step")
             await self._commands.on_device("verify", f"--start={start // 512}s", f"--stop={end // 512}s")
+
+    async def _peer_answers(self, minor: int) -> bool:
+        """Wait until the peer answers a request, or owes no answer. Return False once the copies aren't in step.
+
+        `resize` and `verify` wait for all unanswered writes, and meanwhile block every other command of DRBD. If the
+        peer has died unnoticed, those writes freeze, and only a reset of the host would end the wait.
+        """
+        before = 1
+        while self._state(minor).in_step:
+            if (pending := self._host.probes.counters().get(minor, Counters()).pending) < before:
+                return self._state(minor).in_step
+            before = pending
+            await asyncio.sleep(ANSWER_SECONDS)
+        return False
 
     def _look_again_in(self, seconds: float) -> None:
         self._sleep = seconds if self._sleep is None else min(self._sleep, seconds)
@@ -400,7 +415,8 @@ class Rounds:
         can_grow = seen.in_step and not self._host.kernel.devices().get(note.minor, drbd.Device()).verifies
         if self._host.kernel.size(note.minor) < self.backing.size and can_grow and self._is_due("grow"):
             # DRBD grows as far as both logical volumes allow. Their new parts read as zeros, and need no resync.
-            await (await self._commands_for(note.minor)).on_device("resize", "--assume-clean=yes")
+            if await self._peer_answers(note.minor):
+                await (await self._commands_for(note.minor)).on_device("resize", "--assume-clean=yes")
             return True
         if not replica.orders.pair.blank:
             self.change_note(state=SERVING, why="", frozen=False, cut_off=False)
