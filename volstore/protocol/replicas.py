@@ -112,6 +112,8 @@ class Orders(Struct, frozen=True):
     checksums: bool | None = False
     """Whether a resync writes only the blocks whose checksums differ. DRBD connects only if both hosts have the same
     setting, and release 0.4.0 has none. With None, the host goes on with the setting that it has."""
+    yields: bool = False
+    """A disk that is attached anew doesn't connect yet, because DRBD must first record the other copy as the newer."""
 
 
 class Replica(Message, frozen=True, kw_only=True):

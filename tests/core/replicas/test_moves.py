@@ -160,6 +160,7 @@ def test_a_copy_is_wanted_only_while_somebody_needs_it():
     report(machine, "a")
     ask(machine, "a", LET_GO)
     ask(machine, "b", DETACHED)
+    sees(machine, "b", disk="Diskless")
     assert wanted(machine) == ""
 
 

@@ -9,7 +9,7 @@ from tests.simulation.replicas import drbd
 from tests.simulation.replicas.drbd import KNOWN, NEWER, SAME, UNNOTICED, USERS, Host
 from tests.simulation.replicas.world import FAULT, HEALING, Model
 from volstore.node.replicas.drbd import CONNECTED, CONSISTENT, OUTDATED, UNKNOWN, UP_TO_DATE
-from volstore.protocol.replicas import BEHIND, RESYNC
+from volstore.protocol.replicas import BEHIND, PARTED, RESYNC
 
 BACK, RESTS, UNHEARD = "goes back", "holds its resyncs back", "gives up on the servers"
 _OLD = Host(whole=False, went_back=KNOWN, barred=False)
@@ -39,8 +39,10 @@ class ModelWithImages(Model):
         return replace(world, hosts=tuple(hosts))
 
     def may_go_back(self, world, me):
-        peer = world.hosts[1 - me]
-        return peer.whole and world.log.pair.copies[1 - me].state != BEHIND and not peer.broken
+        """If the other copy is behind, or a request on its way makes it so, a person must choose."""
+        peer, agent = world.hosts[1 - me], world.agents[me]
+        parts = any(PARTED in request for request in (agent.asking, *agent.late))
+        return peer.whole and world.log.pair.copies[1 - me].state != BEHIND and not parts and not peer.broken
 
     def faults(self, world):
         lacks_data = any(host.went_back or host.uuids == drbd.FORGOTTEN for host in world.hosts)

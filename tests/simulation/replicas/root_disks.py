@@ -12,8 +12,10 @@ from tests.simulation.replicas.world import FAULT, HEALING, Model
 from volstore.node.replicas import steps
 from volstore.node.replicas.drbd import DISKLESS, UP_TO_DATE
 from volstore.node.replicas.steps import Do
+from volstore.protocol.replicas import ALONE, CURRENT
 
 DIES, FENCED = "has its root disk die", "is fenced while it runs"
+PANICS = "panics at its dead root disk before its peer hears of that, and boots"
 
 
 class ModelWithRootDisks(Model):
@@ -81,3 +83,21 @@ class ModelWithRootDisks(Model):
         if step in (Do.DETACH, Do.DOWN) and steps.is_whole(before.look()):
             return self._drbd(world, me, lambda host, peer, linked: (replace(host, left_in_order=True), peer, linked))
         return world
+
+
+class ModelWithPanics(ModelWithRootDisks):
+    """Nothing tells such a fault from a power cut. So the other copy must stay current, and keep running."""
+
+    def faults(self, world):
+        parts = any(ALONE in request for agent in world.agents for request in (agent.asking, *agent.late))
+        for fault in super().faults(world):
+            if not (fault[2] == "loses power, and boots" and world.hosts[1 - fault[1]].holes):
+                yield fault
+            if fault[2] == DIES and not parts and all(copy.state == CURRENT for copy in world.log.pair.copies):
+                yield FAULT, fault[1], PANICS, self._panic, ()
+
+    def _panic(self, world, me):
+        def lose_cache(host, peer, linked):
+            return replace(host, whole=False, holes=True), peer, linked
+
+        return self._drbd(self._reboot(world, me), me, lose_cache)

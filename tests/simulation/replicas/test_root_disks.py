@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.parts import nightly
-from tests.simulation.replicas.root_disks import DIES, FENCED, ModelWithRootDisks
+from tests.simulation.replicas.root_disks import DIES, FENCED, PANICS, ModelWithPanics, ModelWithRootDisks
 from tests.simulation.replicas.search import Counterexample, search
 from volstore.core.replicas import demand
 
@@ -30,6 +30,20 @@ def test_rule_13_a_host_that_notes_holes_only_after_the_failure_loses_writes():
 
     with pytest.raises(Counterexample):
         search(Late(), [f"b {DIES}"])
+
+
+@pytest.mark.parametrize("host", ["a", *nightly(["b"])])
+def test_the_promises_hold_if_a_host_panics_before_its_peer_hears_why(host):
+    model = ModelWithPanics()
+    for faults in ([f"{host} {PANICS}", ""], ["", f"{host} {PANICS}"]):
+        assert PANICS in search(model, faults).events
+
+
+def test_rule_16_a_holder_that_returns_and_connects_at_once_spreads_its_holes(monkeypatch):
+    real = demand.orders_for
+    monkeypatch.setattr(demand, "orders_for", lambda *arguments: replace(real(*arguments), yields=False))
+    with pytest.raises(Counterexample, match="write is lost"):
+        search(ModelWithPanics(), [f"a {PANICS}"])
 
 
 def frees_the_volume(model):

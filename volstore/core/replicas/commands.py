@@ -85,7 +85,7 @@ def _ask(state: State, command: AskAboutCopy) -> Refusal | Result:
         pair = "this node is fenced, and the other copy takes over"  # A sick host might never let go afterwards.
     if isinstance(pair, str):
         return Refusal(409, f"{command.request} of {short(row.external_id)} on node {own.node_id}: {pair}")
-    if takes:
+    if takes and demand.is_due(state, row, own.node_id):
         state.recorder.begin(state.recorder.caller, TAKEN_OVER if row.pair.owner == other.id else REQUEST)
         epochs.revoke(state, row, other.node_id)
     epochs.begin(state, row, pair)

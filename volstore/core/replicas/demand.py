@@ -16,7 +16,7 @@ from volstore.core.standbys.queue import holder_of
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
-from volstore.protocol.replicas import BEHIND, CURRENT, Orders
+from volstore.protocol.replicas import BEHIND, CURRENT, UNPROVEN, Copy, Orders
 
 
 def is_fenced(state: State, node_id: str) -> bool:
@@ -27,6 +27,11 @@ def is_fenced(state: State, node_id: str) -> bool:
 
 def is_wanted(state: State, row: ReplicatedDisk, node_id: str) -> bool:
     """Whether the copy on this node should be primary, provided that it is current."""
+    return is_due(state, row, node_id) or _is_waited_for(state, row, node_id)
+
+
+def is_due(state: State, row: ReplicatedDisk, node_id: str) -> bool:
+    """Whether this node may take the volume, and so end the other node's claims."""
     copy, other = row.pair.sides(node_id)
     gone, other_owns = access.is_gone(state, other.node_id), row.pair.owner == other.id
     if is_fenced(state, node_id) or (other_owns and not gone):
@@ -38,15 +43,34 @@ def is_wanted(state: State, row: ReplicatedDisk, node_id: str) -> bool:
         return True  # Only a promotion makes DRBD record that the copies have parted.
     if other.state == CURRENT and not gone:
         return False  # Either host can serve, so the claims and the queue of standbys choose as for any volume.
+    held = None if is_fenced(state, other.node_id) else theirs
+    if row.pair.owner == copy.id and state.has(levels.RETURNING_COPIES_YIELD) and held and not held.fenced:
+        return False  # Only a new promotion ends the other node's claims, so this copy must let go first.
     if row.pair.owner == copy.id and state.has(levels.FURTHER_VOLUMES_STAY) and _holds_service(state, row, node_id):
         return True
-    held = None if is_fenced(state, other.node_id) else theirs
     awaited = [volume for volume in _names(state, row, held) if wants_volume(state, volume, holder=other.node_id)]
     if held is not None:
         return any(is_automatic(state, volume) for volume in awaited) and not state.failover.pause.paused
     # An unused copy also goes on alone once its peer is gone or has no disk. Otherwise it would wait for that peer
     # after its next boot, and the lost copy couldn't be replaced.
     return bool(awaited) or (other.state != BEHIND and bool(access.absence(state, other)))
+
+
+def _yields(state: State, own: Copy, other: Copy) -> bool:
+    """Whether this copy must let the other copy go on alone before they meet (rule 16)."""
+    if (own.state, other.state) != (UNPROVEN, CURRENT) or not state.has(levels.RETURNING_COPIES_YIELD):
+        return False
+    seen = state.replicas.seen(other)
+    return seen is None or seen.disk == "UpToDate"
+
+
+def _is_waited_for(state: State, row: ReplicatedDisk, node_id: str) -> bool:
+    """Whether the other copy yields, unless the hosts' reports show that it doesn't wait, as during a resync."""
+    own, other = row.pair.sides(node_id)
+    if row.pair.owner == other.id or not _yields(state, other, own):
+        return False
+    ours, theirs = state.replicas.seen(own), state.replicas.seen(other)
+    return (ours is None or not ours.connected) and (theirs is None or theirs.disk == "Consistent")
 
 
 def _holds_service(state: State, row: ReplicatedDisk, node_id: str) -> bool:
@@ -58,8 +82,8 @@ def _holds_service(state: State, row: ReplicatedDisk, node_id: str) -> bool:
 def must_leave(state: State, row: ReplicatedDisk, node_id: str) -> bool:
     """Whether this node is a fenced owner, from which the other copy can take over."""
     own, other = row.pair.sides(node_id)
-    is_due = row.pair.owner == own.id and state.has(levels.FENCES_PART_COPIES) and is_fenced(state, node_id)
-    return is_due and not access.weakness(state, row, other)
+    is_cut_off = row.pair.owner == own.id and state.has(levels.FENCES_PART_COPIES) and is_fenced(state, node_id)
+    return is_cut_off and not access.weakness(state, row, other)
 
 
 def _names(state: State, row: ReplicatedDisk, held: Attachment | None) -> list[Volume]:
@@ -88,4 +112,5 @@ def orders_for(state: State, row: ReplicatedDisk, node_id: str) -> Orders:
         return Orders(node_id, row.pair, doubted_since=since, recalled=node_id in doubt.recalled_by(state, row))
     checksums = room.stays_thin(state, row.plugin_id, (copy.node_id for copy in row.pair.copies))
     wanted, apart = is_wanted(state, row, node_id), _stays_apart(state, row, node_id)
-    return Orders(node_id, row.pair, wanted=wanted, apart=apart, checksums=checksums)
+    yields = _yields(state, *row.pair.sides(node_id))
+    return Orders(node_id, row.pair, wanted=wanted, apart=apart, checksums=checksums, yields=yields)

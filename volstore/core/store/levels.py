@@ -195,6 +195,8 @@ FENCES_PART_COPIES = 13
 """The copy of a fenced owner is cut off and taken over, even while its DRBD is still connected."""
 FURTHER_VOLUMES_STAY = 13
 """A host that has taken a service's replicated volumes over stays their owner until it has claimed them all."""
+RETURNING_COPIES_YIELD = 13
+"""A copy that has kept running goes on alone before it meets a copy that has started anew, so it is the source."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -193,7 +193,7 @@ def _keep_in_touch(orders: Orders, seen: Seen) -> Step | None:
     if seen.barred and seen.connection == drbd.CONNECTING:
         return Do.DISCONNECT
     if seen.connection == drbd.STANDALONE and pair.ousted != other.id:  # A connection could thaw an ousted primary.
-        return Do.CONNECT
+        return None if orders.yields and seen.disk == drbd.CONSISTENT else Do.CONNECT
     are_new = (seen.connection, seen.disk, seen.peer_disk) == (drbd.CONNECTED, drbd.INCONSISTENT, drbd.INCONSISTENT)
     if pair.blank and are_new and own == pair.copies[0]:  # Both logical volumes read as zeros.
         return Do.SKIP_FIRST_SYNC
