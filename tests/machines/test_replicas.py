@@ -203,6 +203,28 @@ def test_the_volume_grows_under_its_writer(replicas):
     assert replicas.writes(holder) == run
 
 
+def test_the_holder_goes_on_if_the_link_breaks_while_the_volume_grows(replicas):
+    """Without its plugin, the standby's copy stays small, so the holder keeps trying. The holder's node agent stands
+    still while the link breaks, so that its next try comes after the first unanswered write."""
+    holder, other = replicas.settle()
+    run, before = replicas.writes(holder), lvm.mebibytes(holder, PATH)
+    sizing = f"blockdev --getsize64 {replicas.data_device(holder)}"
+    size = int(replicas.on(holder, sizing))
+    replicas.on(other, "systemctl stop volstore-replicated")
+    try:
+        replicas.hub(f"volstore volume expand --detach {VOLUME} --size {size // 2**20 + 32}MiB")
+        replicas.until(lambda: int(replicas.on(holder, sizing)) > size, "the holder's logical volume has grown")
+        cutting = f"sleep 1.5; ip rule add pref 7 to {other.address} blackhole; sleep 1"
+        finding = "agent=$(systemctl show -P MainPID volstore-node)"
+        replicas.on(holder, f"sleep 8; {finding}; kill -STOP $agent; {cutting}; kill -CONT $agent")
+        assert replicas.goes_on_alone(holder) == run
+        replicas.on(holder, "ip rule del pref 7")
+    finally:
+        replicas.on(other, "systemctl start volstore-replicated")
+    replicas.until(lambda: lvm.mebibytes(holder, PATH) > before + 24, "the file system has grown")
+    replicas.compare_copies()
+
+
 def test_after_all_faults_the_copies_are_equal_and_health_has_no_complaint(replicas):
     replicas.compare_copies()
     replicas.until(lambda: VOLUME not in replicas.problems(), "health doesn't name the volume")

@@ -89,6 +89,26 @@ def test_a_holder_that_returns_before_any_takeover_does_not_give_its_holes_to_th
     replicas.compare_copies()
 
 
+def test_a_write_that_only_the_other_copy_has_outlasts_the_holders_return_and_so_does_its_mount(replicas):
+    """Nothing stands by for the mount. The power cut stands for a panic that overtakes the news of a failed disk."""
+    a, b = hosts = with_a_as(replicas, "standby")
+    volume = replicas.create("plain", hosts)
+    file = f"/srv/{volume}/file"
+    replicas.on(a, f"volstore mount {volume} /srv/{volume}; yes new | head -c 64k >{file}; sync")
+    # The disk's cache would be flushed too soon to lose it at will, so the block is spoiled below DRBD.
+    device = replicas.data_device(a, volume)
+    offset = replicas.on(a, f"dd if={device} bs=4M iflag=direct status=none | grep -abx -m1 new").split(":")[0]
+    replicas.on(a, f"dd if=/dev/zero of={device} bs=4k seek={int(offset) // 4096 + 1} count=1 oflag=direct conv=fsync")
+    a.boot()
+    replicas.until(lambda: replicas.succeeds(a, f"mountpoint /srv/{volume}"), "the mount is back")
+    replicas.on(a, f"yes new | head -c 64k | cmp - {file}")
+    replicas.in_step(volume)
+    replicas.compare_bytes(a, b, volume)
+    replicas.on(a, f"volstore unmount {volume}")
+    replicas.destroy(volume)
+    replicas.compare_copies()
+
+
 def test_a_move_from_a_sick_holder_advises_to_switch_it_off(replicas):
     a, b = with_a_as(replicas, "holder")
     replicas.on(a, "systemctl stop volstore-reset")
@@ -135,7 +155,7 @@ def test_a_host_that_is_busy_full_frozen_or_paused_is_not_reset(replicas):
         replicas.on(a, "rm -r /filler")
     replicas.on(a, "fsfreeze -f /; sleep 70; fsfreeze -u /")
     with a.stalled():  # Unlike `pause`, this lets the guest's clocks run on.
-        time.sleep(70)
+        time.sleep(135)  # The watchdog waits for 120 s.
     replicas.compare_copies()
     assert (a.boots, a.resets(), replicas.on(a, "systemctl show -P MainPID volstore-reset")) == before
 
