@@ -5,6 +5,7 @@ from concurrent.futures import Future
 
 import pytest
 
+from volstore.linux.mounts import mountinfo
 from volstore.plugins.replicated import reset
 
 SLOW, NEVER = reset.HANGING_TICKS, None
@@ -39,6 +40,16 @@ def test_slow_reads_and_passing_errors_reset_nothing():
 def test_a_disk_that_hangs_or_keeps_failing_has_failed():
     assert verdict(1, NEVER) == "a read has waited for 60 s"
     assert verdict(1, *[OSError("failed")] * reset.FAILING_TICKS) == "failed"
+
+
+def test_setup_names_the_failures_that_may_go_unnoticed(tmp_path):
+    def gaps(root, watchdog):
+        return list(reset.gaps(mountinfo.parse(f"1 0 0:9 / / rw - {root} disk rw\n".encode()), watchdog))
+
+    assert gaps("ext4", tmp_path) == []
+    on_zfs, without_watchdog = gaps("zfs", tmp_path / "absent")
+    assert on_zfs.startswith("/ is on ZFS")
+    assert "no watchdog device" in without_watchdog
 
 
 def test_the_program_runs_only_as_its_unit(monkeypatch):

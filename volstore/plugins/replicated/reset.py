@@ -14,7 +14,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
@@ -41,6 +41,17 @@ Command = list[str]
 
 def has_own_kernel() -> bool:
     return Path("/proc/self/ns/pid").stat().st_ino == _FIRST_PID_NAMESPACE
+
+
+def gaps(table: mountinfo.MountTable, watchdog: Path = Path("/dev/watchdog")) -> Iterator[str]:
+    """Say which failures of this host may go unnoticed."""
+    if (mount := table.holding(os.path.realpath(PROBE))) and mount.fs_type == "zfs":
+        yield f"{mount.point} is on ZFS, which may answer reads from memory, so a failed disk may not reset this host"
+    if not watchdog.exists():
+        yield (
+            "this host has no watchdog device, so it isn't reset if systemd hangs while the disk works. "
+            "A virtual machine gets such a device in its hypervisor's settings"
+        )
 
 
 def read_probe(descriptor: int, block: mmap.mmap) -> None:

@@ -18,6 +18,7 @@ from volstore.common.units import parse_size
 from volstore.csi.serving import Refusal
 from volstore.formats.toml import toml
 from volstore.linux.filesystem.lock_files import locked
+from volstore.linux.mounts import mountinfo
 from volstore.plugins.lvm import declaration, programs
 from volstore.plugins.lvm import group as groups
 from volstore.plugins.lvm.group import COPY, METADATA_SIZE, POOL, Group
@@ -285,6 +286,8 @@ def _start_resetting(machine: Machine) -> None:
     services.start(service)
     wait_for(services, service, lambda: "" if RESET_RECORD.exists() else "it hasn't read the disk yet")
     echo("From now on, this host resets itself when its root disk fails or hangs")
+    for gap in reset.gaps(mountinfo.read()):
+        complain(f"Warning: {gap}")
 
 
 async def _group_if_any(name: str) -> Group | None:
