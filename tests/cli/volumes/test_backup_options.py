@@ -73,3 +73,12 @@ def test_a_password_is_read_as_earlier_releases_read_it_with_a_warning(tmp_path,
 def test_the_password_is_found_in_the_output_of_setup(tmp_path):
     (file := tmp_path / "password").write_text(f"Target   = /x\r\nPassword  = {'0a' * 20}\r\n")
     assert read_password(str(file)) == "0a" * 20
+
+
+async def test_the_end_of_a_rehearsal_and_the_removal_of_a_target_say_what_is_not_carried_over(cli, run, cluster):
+    await run("backup setup /backups")
+    await run("backup setup /backups --read-only")
+    for warns in (True, False):
+        done = await cli("volume", "backup", "setup", "/backups", "--read-write")
+        assert ("protection and failover back" in done.stderr) == warns
+    assert "won't get this target's password" in (await cli("volume", "backup", "setup", "--remove")).stderr

@@ -355,6 +355,11 @@ def setup(
             f"The target has backups of other clusters, such as {clusters[0]}, and this cluster now adds its own. "
             "For a rehearsal, repeat this with --read-only."
         )
+    if old is not None and old.get("ReadOnly") and not found["ReadOnly"]:
+        complain(
+            "Warning: volumes that were restored while the target was only read haven't got their schedules, excluded "
+            "paths, protection and failover back. Set those again."
+        )
     if found["OtherNamespaces"]:
         complain(f"The target also has backups of other namespaces: {', '.join(found['OtherNamespaces'])}")
     if old is not None and old_password != secrets.get(_PASSWORD, password):
@@ -394,6 +399,7 @@ def _remove(client: SyncClient, yes: bool) -> None:
         if asks(yes):
             confirm(f"Stop all backups of the namespace, and forget the password of its {count} backup(s)?")
         client.delete(_TARGET)
+    complain("Warning: a new target won't get this target's password, so store the password that its setup prints.")
     if count:
         options = {} if old["Namespace"] == "default" else {"namespace": old["Namespace"]}
         options |= {"password-file": "FILE"} | ({"secrets-file": "FILE"} if old["SecretKeys"] != [_PASSWORD] else {})
