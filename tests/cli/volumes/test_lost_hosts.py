@@ -132,6 +132,19 @@ async def test_both_lost_hosts_take_ten_commands_and_nothing_is_deleted_for_the_
     assert not re.search("usable copy|good copy|in doubt|recovered|paused", await owner.status())
 
 
+async def test_a_restored_volume_is_not_given_the_disk_of_its_lost_hosts_again(owner, cli):
+    owner.recovers()
+    owner.loses("a", "b")
+    report(owner.machine, "c")
+    await owner.follows("node replace")
+    for name in "ab":
+        owner.sets_up(name)
+    await owner.follows("volume revert")
+    assert "--from-bin" not in (await cli("volume", "restore", "v")).stderr
+    assert "would have no data" in (await cli("volume", "revert", "v", "--from-bin", DISK[1])).stderr
+    assert owner.machine.read() == "saved rows"
+
+
 async def test_a_protected_volume_is_restored_only_after_both_hosts_have_left_and_stays_protected(owner, cli):
     await cli("volume", "protect", "v")
     owner.loses("a", "b")

@@ -3,13 +3,18 @@
 import json
 import shlex
 import time
+from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from tests.http.conftest import quiet_log
 from tests.problems import seen
 from volstore.api.health import checks
+from volstore.core.attachments import unreachable
 from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.usage import problems
+from volstore.core.volumes.rows import Topology
 
 __all__ = ["quiet_log"]
 WEEK = 7 * 24 * 3600 * 10**9
@@ -126,3 +131,21 @@ async def test_a_deleted_volumes_disk_brings_its_settings_back_so_that_its_backu
     await run("create db --class fast")
     await run("revert db --from-bin pid-1")
     assert "kept for 9000h" in await run("export db")
+
+
+async def test_an_empty_backup_is_not_offered_in_the_place_of_one_with_files(saved, run, typed, cluster):
+    cluster.restic.contents["pid-1"] = ""
+    await run("backup create db")
+    (line,) = (line for line in (await run("restore db", code=1)).splitlines() if "the newest with files" in line)
+    await typed(line)
+    assert cluster.restic.contents[disk_of(cluster)] == "rows"
+
+
+async def test_the_cures_of_a_lost_local_disk_name_its_backup_and_give_nothing_up(saved, cluster, monkeypatch):
+    state = cluster.api.registry.state
+    volume = replace(state.volume("default", "db"), topologies=(Topology({"node": "gone"}),))
+    monkeypatch.setattr(problems, "_title", lambda *_: "a fresh host's storage")
+    gone = problems._disk_gone(state, volume, SimpleNamespace(node_id="n", plugin_id="p"))
+    (stranded,) = unreachable.among(state, [volume])
+    for text in (gone.text, stranded.why):
+        assert text.endswith(f"`volstore volume revert --from-backup={saved} -- db`")

@@ -2,6 +2,7 @@
 
 from tests.core.machine import Machine, fingerprint, node, put_node, put_volumes, volume
 from tests.problems import of_registry, of_volume
+from volstore.core.attachments.unreachable import has_no_host
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.nodes.rows import NodeInfo
 from volstore.core.volumes.rows import Topology
@@ -54,3 +55,10 @@ def test_a_plugin_that_is_healthy_nowhere_is_one_problem():
     for id in ("n1", "n2"):
         machine.done(host(id, healthy=False, node=id))
     assert [problem.kind for problem in of_registry(machine.state, 0)] == ["plugin-unhealthy"]
+
+
+def test_a_disk_has_no_host_only_once_all_its_hosts_are_removed():
+    machine = two_hosts()
+    for command, lost in ((SetNodeStatus("n1", "down"), []), (DeleteNode("n1"), ["v"])):
+        machine.done(command)
+        assert [id for id in "vxy" if has_no_host(machine.state, machine.state.volume("default", id))] == lost

@@ -11,6 +11,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from volstore.common.text import command_line
+from volstore.core.attachments.unreachable import has_no_host
 from volstore.core.classes.rows import GuardedClass
 from volstore.core.facts.values import advice
 from volstore.core.kept import snapshot_sources
@@ -87,16 +88,17 @@ def _from_the_bin(state: State, named: Volume, volume: Volume | None, *, sees_al
         row for row in state.kept.named(named.namespace, named.id) if sees_all or not in_remade_namespace(state, row)
     ]
     for row in reversed(rows[-_NAMED:]):
-        disk = row.volume.external_id
+        disk, is_lost = row.volume.external_id, has_no_host(state, row.volume)
         if volume is None:
             command = advice("volume restore", named, **({"disk": disk} if len(rows) > 1 else {}))
-        elif can_swap(state, row):
+        elif can_swap(state, row) and not is_lost:
             command = advice("volume revert", named, **{"from-bin": disk})
         else:
             command = advice("volume restore --as NEW-ID", named, disk=disk)
         known = state.lifecycle.disks.get(row.disk)
         is_older = (volume is None or row.create_index < volume.create_index) and row.in_bin
         place = f"in the bin, {row.why}" + (f" {_date(row.date // SECOND)}" if row.date else "")
+        place += ", but on no host of the cluster" * is_lost
         yield Way(place, command, is_older and not _is_scratch(state, known.class_name if known else ""))
     if len(rows) > _NAMED:
         yield Way("earlier disks in the bin", advice("volume bin list", named))
@@ -122,14 +124,17 @@ def _from_backups(state: State, named: Volume, volume: Volume | None, *, sees_al
             sources.setdefault(ownership.source_of(row), []).extend(Listed(row, saved) for saved in row.staying)
     names = [saved.name for backups in sources.values() for _, saved in backups]
     for backups in sorted(sources.values(), key=lambda backups: -backups[-1].saved.time)[:_NAMED]:
-        row, saved = backups[-1]
+        # Whoever has lost all files may have had them backed up as empty since.
+        row, saved = next((listed for listed in reversed(backups) if listed.saved.files), backups[-1])
+        newest = "newest" if saved is backups[-1].saved else "newest with files"
+        count = f"{len(backups)}{'' if saved.files else ' empty'} backup(s)"
         name = saved.name if names.count(saved.name) == 1 else f"{saved.volume}/{saved.id[:12]}"
         whose = f" of the other cluster {cluster}" if (cluster := ownership.other_cluster(row)) else ""
         whose = whose or " of an earlier volume" * (volume is not None and row.disk != life)
         needs_hosts = volume is None and _is_replicated(state, saved.volume_class)
         hosts = " (add --hosts with the two hosts of its service)" * needs_hosts
         yield Way(
-            f"in {len(backups)} backup(s){whose}, of which the newest is from {_date(saved.time)}{hosts}",
+            f"in {count}{whose}, of which the {newest} is from {_date(saved.time)}{hosts}",
             advice("volume create" if volume is None else "volume revert", named, **{"from-backup": name}),
             row.disk != life and not _is_scratch(state, saved.volume_class),
         )

@@ -11,7 +11,9 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from volstore.common.text import printable, shortened
+from volstore.core.facts.values import advice
 from volstore.core.state import State
+from volstore.core.volume_backups import catalogue
 from volstore.core.volumes.rows import Key, Topology, Volume
 from volstore.core.wording import node_name
 
@@ -77,15 +79,31 @@ def among(state: State, volumes: Iterable[Volume]) -> Iterator[UnreachableVolume
         if healthy and healthy.isdisjoint(reaching):
             keys = [(volume.namespace, volume.id) for volume in group]
             only = min(reaching) if len(reaching) == 1 else ""
-            yield UnreachableVolumes(first.plugin_id, keys, _why(state, first, sorted(reaching)), only)
+            yield UnreachableVolumes(first.plugin_id, keys, _why(state, group, sorted(reaching)), only)
 
 
-def _why(state: State, volume: Volume, reaching: list[str]) -> str:
+def _why(state: State, group: list[Volume], reaching: list[str]) -> str:
+    volume = group[0]
     if reaching:
         names = ", ".join(node_name(state, id) for id in reaching[:_NAMED]) + (", …" if reaching[_NAMED:] else "")
         return f"plugin {volume.plugin_id} has that storage only on {names}, where it is down or unhealthy"
     place = " or ".join(",".join(map("=".join, _segments(topology))) for topology in volume.topologies)
     return (
         f"no node's plugin {volume.plugin_id} is at {printable(shortened(place, 200))}; connect the host that has that "
-        "storage, or, if the storage is gone, use volstore volume deregister"
+        f"storage, or, if the storage is gone, {_without_storage(state, group)}"
     )
+
+
+def _without_storage(state: State, group: list[Volume]) -> str:
+    """Name one restore at a time. Giving up is advised only when none of the volumes has a backup."""
+    for volume in group:
+        if backup := catalogue.last_with_files(state, volume):
+            return f"restore the last backup with `{advice('volume revert', volume, **{'from-backup': backup})}`"
+    return "use volstore volume deregister"
+
+
+def has_no_host(state: State, volume: Volume) -> bool:
+    """Whether all hosts that had the volume's disk have left the cluster. A host that is only down hasn't left."""
+    if (row := state.replicas.of(volume)) is not None:
+        return all(state.node(copy.node_id) is None for copy in row.pair.copies)
+    return bool(volume.topologies) and not _Places(state, volume.plugin_id).reaching(volume.topologies)

@@ -9,6 +9,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from volstore.core.acl.callers import MOUNT, Rights
+from volstore.core.attachments.unreachable import has_no_host
 from volstore.core.classes.rules import hides_a_secret
 from volstore.core.commands import Command, Declaration, in_namespace
 from volstore.core.facts.values import advice, own_facts, protection_refusal, set_facts
@@ -373,6 +374,10 @@ def _revert_to_kept(state: State, command: RevertToKept) -> Refusal | None:
     if not suits(state, row, volume):
         instead = advice("volume restore --as NEW-ID", row.volume, disk=disk)
         return Refusal(409, f"validation: that disk's volume had another class or other modes: run {instead}")
+    if has_no_host(state, row.volume):  # The bin would get the only data that is left, and destroy it in time.
+        instead = advice("volume restore --as NEW-ID", row.volume, disk=disk)
+        text = f"no host of the cluster has the disk {quoted(disk)} any more, so volume {volume.id} would have no data"
+        return Refusal(409, f"validation: {text}. To keep that disk for a host that may return, run {instead}")
     if _taker(state, row) is not None:
         return Refusal(409, f"validation: the disk {quoted(disk)} is that of another volume now")
     if (bar := guards.barred(state, *row.disk)) is not None:

@@ -20,6 +20,7 @@ from volstore.core.schedules.running import NEWEST_KEPT
 from volstore.core.state import State
 from volstore.core.usage import storages
 from volstore.core.usage.storage_board import FULL, GROUP_METADATA, INODES, NEARLY_FULL, POOL_METADATA, SPACE, Limit
+from volstore.core.volume_backups import catalogue
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Volume
 from volstore.core.wording import node_name
@@ -115,10 +116,14 @@ def _faults(state: State, storage: storages.Storage) -> Iterator[Problem]:
 def _disk_gone(state: State, volume: Volume, storage: storages.Storage) -> Problem:
     ready = [snapshot for snapshot in lives.snapshots_of(state, volume) if snapshot.ready]
     revert = ready and command_line("volume revert", volume.id, ready[-1].name, **_in(volume.namespace))
+    if backup := catalogue.last_with_files(state, volume):
+        otherwise = f"restore its last backup with `{advice('volume revert', volume, **{'from-backup': backup})}`"
+    else:
+        otherwise = f"give the volume up with `{advice('volume delete', volume)}`"
     text = (
         f"volume {_label(volume)} has lost its data: {_title(state, storage)} has no {volume.external_id}. Put that "
         f"back from a backup of the storage{f', or go back to the last snapshot with `{revert}`' if revert else ''}, "
-        f"or give the volume up with `{advice('volume delete', volume)}`"
+        f"or {otherwise}"
     )
     return Problem(DISK_GONE, text, storage.node_id, storage.plugin_id, volume.namespace, volume.id)
 

@@ -88,6 +88,12 @@ def repositories_of(state: State, volume: Volume) -> list[Repository]:
     return [row for row in found if is_shown(state, row)]
 
 
+def last_with_files(state: State, volume: Volume) -> str:
+    """The name of the volume's newest backup that has files, or ""."""
+    backups = (saved for row in reversed(repositories_of(state, volume)) for saved in reversed(row.staying))
+    return next((saved.name for saved in backups if saved.files), "")
+
+
 def present_repository(state: State, volume: Volume) -> Repository | None:
     """The repository that gets the volume's next backup. A damaged one gets none, because a new backup would share
     its damaged data."""
