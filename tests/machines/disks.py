@@ -88,6 +88,11 @@ class Disk:
         self.works = False
         self._server.send_signal(signal.SIGSTOP)
 
+    def wake(self):
+        """Ends a hang. Unlike a boot, this keeps the disk's cache."""
+        self._server.send_signal(signal.SIGCONT)
+        self.works = True
+
     def turn_read_only(self):
         """Every write fails until the next `Machine.boot`, as on a worn SSD."""
         self._is_read_only, self.works = True, False

@@ -1,5 +1,6 @@
 """A host's root disk fails, and takes the pool file with it. The host `a` has that file, so it is always the victim."""
 
+import re
 import time
 from functools import partial
 
@@ -109,15 +110,22 @@ def test_a_write_that_only_the_other_copy_has_outlasts_the_holders_return_and_so
     replicas.compare_copies()
 
 
-def test_a_move_from_a_sick_holder_advises_to_switch_it_off(replicas):
+def test_a_move_from_a_sick_holder_advises_a_fence_that_holds_when_the_disk_wakes_up(replicas):
+    """The disk hangs, because a host whose disk gives errors may still finish a move with the programs in its memory.
+    The disk then returns with its waiting writes, under a kernel that is still primary."""
     a, b = with_a_as(replicas, "holder")
     replicas.on(a, "systemctl stop volstore-reset")
-    a.root_disk.switch_off()
-    moving = replicas.cluster.run(f"volstore volume move --wait 40s {VOLUME} b")
+    begin_large_file(replicas, a)
+    a.root_disk.hang()
+    moving = replicas.cluster.run(f"volstore volume move --wait 90s {VOLUME} b")
     assert (moving.returncode, "switch that host off" in moving.stdout) == (1, True), moving.stdout
-    a.power_cut()
+    replicas.hub(re.search("`(volstore node fence --force.*?)`", moving.stdout)[1])
     replicas.serves(b)
-    a.boot()
+    a.root_disk.wake()
+    replicas.gives_up(a)
+    replicas.serves(b)
+    a.reboot()
+    replicas.until(lambda: not replicas.cluster.run("volstore node fence --off a").returncode, "the fence ends")
     replicas.compare_copies()
 
 
