@@ -36,7 +36,8 @@ _SERVER_PORTS = {"a": 4656, "b": 4666}
 
 
 def writes(replicas: Replicas, rounds: int) -> list[Row]:
-    """The DRBD by hand has its default settings, in the same thin pools. The two take turns at going first."""
+    """The DRBD by hand has its default settings, in the same thin pools. The two take turns at going first. The
+    rounds are many and short, because the speed of an emulated guest drifts within seconds."""
     first, second = hosts = replicas.settle()
     volume, device = replicas.create("speed", hosts), f"/dev/drbd{_BY_HAND}"
     for host, other in ((second, first), (first, second)):
@@ -48,7 +49,7 @@ def writes(replicas: Replicas, rounds: int) -> list[Row]:
     replicas.on(first, f"volstore mount {volume} /srv/ours; mkdir -p /srv/hand")
     replicas.on(first, f"mkfs.ext4 -q -b $(stat -fc %S /srv/ours) {device}; mount {device} /srv/hand")
     found = []
-    for size, block, count in (("4 KiB", "4k", 100), ("1 MiB", "1M", 8)):
+    for size, block, count in (("4 KiB", "4k", 20), ("1 MiB", "1M", 4)):
         times = {"ours": [], "hand": []}
         for turn in range(rounds + 1):
             for place in sorted(times, reverse=turn % 2 == 1):
@@ -184,7 +185,7 @@ def failover_of_ten(replicas: Replicas, rounds: int) -> list[Row]:
 
 
 def _cases(replicas: Replicas, rounds: int) -> Iterator[Row]:
-    yield from writes(replicas, max(20, 10 * rounds))
+    yield from writes(replicas, 100 * rounds)
     yield from resync(replicas)
     yield from failover(replicas, rounds)
     yield from failover(replicas, rounds, leads=True)
