@@ -32,7 +32,9 @@ LIFETIME = 8
 @pytest.fixture(scope="module")
 def site():
     with a_site() as site:
-        site.printed = dict(re.findall(r"setup (server|node) --join (\S+)", site.done(*site.server("s1"))))
+        said = site.done(*site.server("s1"))
+        assert "Keep the token for servers secret" in said
+        site.printed = dict(re.findall(r"setup (server|node) --join (\S+)", said))
         yield site
 
 

@@ -6,6 +6,7 @@ import sys
 import time
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 import click
 
@@ -61,8 +62,17 @@ def setup(
             _use_program(client, program, directory)
         found = _settings(client)
     _show(found)
+    warn_of_ping_url(urls.get("URL", ""))
     if len(found["Programs"]) == 1 < len(found["Servers"]) and not found["Webhook"]:
         complain("Warning: only one server has a program, so nobody would report its death. Repeat this on the others.")
+
+
+def warn_of_ping_url(url: str) -> None:
+    if urlsplit(url).hostname == "hc-ping.com":
+        complain(
+            "Warning: healthchecks.io counts each alarm as a success, so you would hear of no problem. "
+            "Give its URL as --alive-url, and another receiver as URL."
+        )
 
 
 def _given(url: str) -> str:

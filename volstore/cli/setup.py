@@ -108,9 +108,9 @@ def server(
     """Start the first server of a new cluster, or with --join a further one.
 
     It gets TLS and access control, and the command line on this machine gets a context with a management token.
-    It prints join tokens until another machine has joined; after that, use `volstore setup token create`. A server that
-    joins gets the cluster's settings for encryption, backups, audit, revocation, limits and time-outs. On a server,
-    repeat the command with another --host to correct its address.
+    It prints join tokens. Once another machine has joined, tokens for servers come from `volstore setup token create`.
+    A server that joins gets the cluster's settings for encryption, backups, audit, revocation, limits and time-outs.
+    On a server, repeat the command with another --host to correct its address.
 
     With an option for storage, the machine also becomes a node; see `volstore setup node --help`.
     """

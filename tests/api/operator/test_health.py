@@ -12,6 +12,8 @@ from tests.api.operator.helpers import NAMES, PEERS, judged, server, status
 from volstore.api.operator.cluster_admin import PeerView, ServerStatus
 from volstore.api.operator.health import ClusterHealth
 
+ROOM = ". Make room, but delete no file in the server's data directory"
+
 
 def texts(found):
     return tuple(problem.text for problem in found.problems)
@@ -69,8 +71,8 @@ def with_peer(**changes: Any) -> list[ServerStatus | str]:
         (changed("s2", certificate_days=12.3), "the certificate of s2 is valid for 12 more days: renew it"),
         (changed("s2", log_fault="Broken pipe"), "the log of s2 can't be written to stderr as it comes: Broken pipe"),
         (changed("s2", last_sync_seconds=0.25, slow_syncs=5), "the disk of s2 is slow: its last sync took 250ms"),
-        (changed("s3", disk_free_bytes=5 << 20), "the disk of s3 is nearly full: 5 MiB are free"),
-        (changed("s3", disk_bytes=1000 << 30), "the disk of s3 is nearly full: 81920 of 1024000 MiB are free"),
+        (changed("s3", disk_free_bytes=5 << 20), f"the disk of s3 is nearly full: 5 MiB are free{ROOM}"),
+        (changed("s3", disk_bytes=1000 << 30), f"the disk of s3 is nearly full: 81920 of 1024000 MiB are free{ROOM}"),
         (
             changed("s3", disk_free_inodes=99, disk_inodes=1000),
             "the disk of s3 can have few more files: 99 of 1000 inodes are free",
