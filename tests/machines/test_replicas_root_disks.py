@@ -184,8 +184,8 @@ def test_the_notice_has_a_cure_and_stopping_the_unit_undoes_all(replicas):
     assert replicas.on(a, SETTINGS).split() == ["0", "errors=continue", "0"]
 
     def notices():
-        details = replicas.cluster.api("GET", "/v1/operator/health")["Details"]
-        return [one for one in details if one["Kind"] == "no-reset-on-failure"]
+        found = replicas.cluster.api("GET", "/v1/operator/health")["Notices"]
+        return [one for one in found if one["Kind"] == "no-reset-on-failure"]
 
     (notice,) = replicas.until(notices, "health has the notice")
     replicas.on(a, notice["Cure"].split("`")[1])
