@@ -149,3 +149,13 @@ async def test_the_cures_of_a_lost_local_disk_name_its_backup_and_give_nothing_u
     (stranded,) = unreachable.among(state, [volume])
     for text in (gone.text, stranded.why):
         assert text.endswith(f"`volstore volume revert --from-backup={saved} -- db`")
+
+
+async def test_the_cure_of_a_revert_to_a_lost_disk_undoes_that_revert(saved, run, typed, cluster, monkeypatch):
+    await run("revert db --from-backup db")
+    restored, state = disk_of(cluster), cluster.api.registry.state
+    await run("revert db --from-bin pid-1")
+    monkeypatch.setattr(problems, "_title", lambda *_: "a fresh host's storage")
+    gone = problems._disk_gone(state, state.volume("default", "db"), SimpleNamespace(node_id="n", plugin_id="p"))
+    await typed(f": {gone.text.split('`')[-2]}")
+    assert disk_of(cluster) == restored
