@@ -93,7 +93,8 @@ class Owner:
 
 
 @pytest.fixture
-def owner(serve, cli):
+def owner(serve, cli, monkeypatch):
+    monkeypatch.setattr("volstore.client.client.HELD", 0.1)  # The played hosts wake no blocking query.
     return Owner(serve, cli)
 
 
