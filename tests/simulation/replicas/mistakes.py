@@ -13,7 +13,7 @@ from tests.simulation.replicas import drbd
 from tests.simulation.replicas.drbd import LOST, TWO_WRITERS
 from tests.simulation.replicas.search import STUCK
 from volstore.core.commands import DECLARATIONS
-from volstore.core.replicas import access, doubt, requests
+from volstore.core.replicas import access, demand, doubt, requests
 from volstore.core.replicas.commands import AskAboutCopy
 from volstore.node.replicas import steps
 from volstore.node.replicas.drbd import CONNECTING, FENCE_PEER, STANDALONE, UP_TO_DATE
@@ -86,13 +86,15 @@ def rule_3_thaws_without_killing():
 
 @mistake(LOST, "a loses power", CUT)
 def rule_4_resync_leaves_its_target_current():
+    """A current copy is the target only of a holder that doesn't yield, such as a holder with release 0.5.0."""
+
     def resync(real, pair, own, other):
         answer = real(pair, own, other)
         if isinstance(answer, str) or other.state != CURRENT:
             return answer
         return requests._with_states(answer, {other.id: CURRENT})
 
-    return [_rule(replicas.RESYNC, resync)]
+    return [_rule(replicas.RESYNC, resync), patch.object(demand, "_yields", lambda state, own, other: False)]
 
 
 @mistake(LOST, CUT, LOG_LOSS)
@@ -113,7 +115,7 @@ def rule_7_attached_disk_stays_current():
     return [_rule(replicas.DETACHED, detached), patch.object(steps, "_hides_failed_disk", lambda orders: False)]
 
 
-@mistake(LOST, "a loses power", CUT)
+@mistake(LOST, "a loses power", "b loses power", CUT)
 def rule_8_accepts_in_step_of_any_epoch():
     def ask(real, state, command):
         if command.request == replicas.IN_STEP:

@@ -52,6 +52,11 @@ def test_the_real_rules_withstand_the_faults_of_the_longer_counterexamples(fault
     search(Model(), faults)
 
 
+def test_rule_4_protects_the_target_of_a_holder_that_does_not_yield(monkeypatch):
+    monkeypatch.setattr("volstore.core.replicas.demand._yields", lambda state, own, other: False)
+    assert search(Model(), MISTAKES["rule_4_resync_leaves_its_target_current"].faults).states
+
+
 def test_a_primary_that_loses_the_only_up_to_date_disk_is_beyond_the_promises():
     assert not search(Model(), ["a has its disk fail"]).only_disk_failed
     trace = search(Model(), ["a loses the link", "a has its disk fail"]).only_disk_failed
