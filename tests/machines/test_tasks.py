@@ -13,6 +13,7 @@ import pytest
 
 from tests.hosts.host import CHECKOUT
 from tests.machines.lab import at_once
+from tests.machines.test_replicas_root_disks import SETTINGS
 from tests.machines.three_hosts import IMAGE, commands_of, turns_of
 from tests.pasted import steps
 
@@ -219,3 +220,11 @@ def test_the_service_is_retired_and_its_volume_can_come_back(three):
     three.type("a", "volstore volume restore pg")
     three.follow(3, slice(1, 2))
     three.settle()
+
+
+def test_a_host_that_is_removed_no_longer_resets_itself(three):
+    assert three.type("c", SETTINGS).split() == ["10", "errors=panic", "2min"]
+    three.type("c", "volstore setup remove --yes")
+    assert three.type("c", SETTINGS).split() == ["0", "errors=continue", "0"]
+    assert three.type("c", "find /etc/systemd -name 'volstore-reset*'") == ""
+    three.commits()
