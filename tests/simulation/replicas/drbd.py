@@ -216,9 +216,11 @@ def _follow_lost_disk(host, peer, linked):
     return host, peer
 
 
-def _check_only_disk(host, peer):
-    """Call this when the peer has got in touch with a host that may have lost its disk."""
-    is_older = not peer.whole or host.uuids == NEWER
+def _check_only_disk(host, peer, *, is_source=False):
+    """Call this when the peer has got in touch with a host that may have lost its disk. After a resync that has broken
+    off, the peer's disk is older to DRBD, even if a primary without users has written nothing since."""
+    has_broken_off = (host.uuids, peer.uuids) == (UNFINISHED, SAME) and not is_source
+    is_older = not peer.whole or host.uuids == NEWER or has_broken_off
     if host.primary and host.disk == DISKLESS and _once_connected(peer.disk) == UP_TO_DATE and is_older:
         raise OnlyDiskFailed
 
@@ -246,6 +248,7 @@ def meet(first, second, hears=(True, True), first_wins_tie=True):
     linked = not any(host.connection in UNCONNECTED for host in new)
     for me in (0, 1):
         _check_only_disk(new[me], new[1 - me])
+    for me in (0, 1):
         new[me], new[1 - me] = _follow_lost_disk(new[me], new[1 - me], linked)
     if linked:
         new = [replace(h, pending=False, handler=BEFORE_RESYNC if h.connection == BEFORE_SOURCE else "") for h in new]
@@ -297,13 +300,14 @@ def detach(host, peer, linked):
     """`__drbd_chk_io_error_` or `adm_detach`. `sanitize_state` then ends a resync on both hosts."""
     if host.disk == DISKLESS:
         return host, peer, linked
+    is_source = host.connection == SOURCE
     follows = host.primary and (linked or NEWER not in (host.uuids, peer.uuids))
     host = replace(_without_disk(host), follows_peer=follows)
     if host.connection not in UNCONNECTED:
         host = replace(host, connection=CONNECTED, peer_disk=_once_connected(host.peer_disk), handler="")
     if linked:
         peer = replace(peer, connection=CONNECTED, disk=_once_connected(peer.disk), peer_disk=DISKLESS, handler="")
-        _check_only_disk(host, peer)
+        _check_only_disk(host, peer, is_source=is_source)
         peer, host = _follow_lost_disk(peer, replace(host, peer_disk=peer.disk), True)
     if host.primary and host.peer_disk != UP_TO_DATE:
         if SUSPENDS_WITHOUT_DATA:
