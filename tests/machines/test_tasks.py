@@ -169,9 +169,8 @@ def test_one_lost_host_takes_four_commands_and_loses_nothing(three):
     assert three.words["LOST_NODE"] in names_next(three, "volstore volume copy replace")
     assert typed + follow(three, "One lost host", slice(3, None)) == 4
     three.settle()
-    three.type(
-        "c", names_next(three, "volstore volume copy replace --disk")
-    )  # The first scenario's volume, in the bin.
+    for _ in three.get("/v1/volumes/kept"):  # Earlier scenarios have left disks in the bin.
+        three.type("c", names_next(three, "volstore volume copy replace --disk"))
     becomes_healthy(three)
     three.type("c", "volstore volume bin empty")
     with_a_as_holder(three)
