@@ -2,6 +2,7 @@
 
 import itertools
 from concurrent.futures import Future
+from pathlib import Path
 
 import pytest
 
@@ -50,6 +51,10 @@ def test_setup_names_the_failures_that_may_go_unnoticed(tmp_path):
     on_zfs, without_watchdog = gaps("zfs", tmp_path / "absent")
     assert on_zfs.startswith("/ is on ZFS")
     assert "no watchdog device" in without_watchdog
+
+
+def test_a_stop_spares_the_commands_that_undo_the_changes():
+    assert "\nKillMode=mixed\n" in (Path(reset.__file__).parent / "units/volstore-reset.service").read_text()
 
 
 def test_the_program_runs_only_as_its_unit(monkeypatch):
