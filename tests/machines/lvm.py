@@ -1,6 +1,7 @@
 """What the scenarios on LVM have in common."""
 
 import json
+import re
 import shlex
 
 from tests.machines.cluster import until
@@ -89,3 +90,13 @@ def check_sanity(guest, group):
     said = guest.sh(f"/opt/drivers/csi-sanity --csi.endpoint {socket} {sizes} --ginkgo.no-color", timeout=3000)
     assert " 0 Failed" in said
     return said
+
+
+def damaging(device):
+    """A command that leaves a file without a name. Only an e2fsck by hand repairs that."""
+    return f"printf 'write /etc/debian_version loose\\nunlink loose\\nssv state 2\\n' | debugfs -D -w -f - {device}"
+
+
+def repair_in(printed):
+    """The command that a failed mount has printed, with a yes to each of e2fsck's questions."""
+    return re.search(r"needs a repair: .*?`(.*?)`", printed)[1].replace("e2fsck -f", "e2fsck -fy")

@@ -59,6 +59,19 @@ def test_a_host_that_lacks_a_disk_changes_nothing_and_a_flagged_disk_is_named_wi
     a.sh("volstore unmount f-far")
 
 
+def test_a_mount_of_a_damaged_file_system_prints_the_repair(cluster, hosts):
+    a, _ = hosts
+    cluster.sh("volstore volume create f-damaged --class lvm-san --size 16MiB")
+    name = "san/" + cluster.api("GET", "/v1/volume/csi/f-damaged")["ExternalID"]
+    a.sh("volstore mount f-damaged /srv/damaged; echo kept >/srv/damaged/kept")
+    a.sh(f"volstore unmount f-damaged; lvchange -ay -K {name}; {lvm.damaging(f'/dev/{name}')}; lvchange -an {name}")
+    refused = a.run("volstore mount --wait 40s f-damaged /srv/damaged").stdout
+    until(lambda: "f-damaged" not in a.sh("volstore mounts"), "the failed mount is undone")
+    a.sh(f"set +e; {lvm.repair_in(refused)}")
+    assert a.sh("volstore mount f-damaged /srv/damaged >/dev/null 2>&1; cat /srv/damaged/kept") == "kept\n"
+    a.sh("volstore unmount f-damaged")
+
+
 def test_the_path_of_a_deactivated_block_volume_leads_to_no_other_volume(cluster, hosts):
     a, _ = hosts
     for name in ("f-ours", "f-theirs"):

@@ -70,6 +70,25 @@ def test_an_orderly_reboot_hands_the_service_over_and_mounts_fstab_again(replica
     assert replicas.settle() == (new, old)
 
 
+def test_a_mount_of_a_damaged_file_system_prints_the_repair(replicas):
+    first, second = hosts = replicas.settle()
+    volume = replicas.create("damaged", hosts)
+    in_volume(replicas, first, volume, "echo kept >kept")
+    replicas.released(volume)
+    for host in hosts:  # DRBD lets nobody write to an unused volume, so both copies get the damage from below.
+        replicas.on(host, lvm.damaging(replicas.data_device(host, volume)))
+    log = f"/run/{volume}.log"
+    replicas.on(first, f"volstore mount --wait 24h {volume} /srv/{volume} >{log} 2>&1 &")
+    replicas.until(lambda: "needs a repair" in replicas.on(first, f"cat {log}"), "the mount names the cure")
+    repair = lvm.repair_in(replicas.on(first, f"cat {log}"))
+    # e2fsck refuses the device at the moments at which the plugin tries again.
+    replicas.until(lambda: first.run(repair).returncode == 1, "e2fsck has corrected the errors")
+    replicas.until(lambda: replicas.succeeds(first, f"mountpoint /srv/{volume}"), "the waiting mount succeeds")
+    replicas.on(first, f"volstore unmount {volume}")
+    assert in_volume(replicas, second, volume, "cat kept") == "kept\n"
+    replicas.destroy(volume)
+
+
 def test_xfs_grows_while_it_is_mounted_and_moves(replicas):
     first, second = hosts = replicas.settle()
     volume = create_from_file(replicas, hosts, "300MiB", "file-system", 'mount_options { fs_type = "xfs" }')

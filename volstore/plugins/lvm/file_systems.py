@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from volstore.csi.requests import Unsupported, checked_capability, mount_flags_in
+from volstore.csi.serving import Refusal
 from volstore.plugins.lvm import programs
 from volstore.plugins.lvm.group import BLOCK
 
@@ -19,6 +20,8 @@ _OTHER_DEVICES = frozenset(("journal_dev", "journal_path", "logdev", "rtdev"))
 """The flags of these two sets would mount something other than the volume, or write to another device."""
 _MENDED = (0, 1, 2, 3)
 """The exit codes of e2fsck after which a file system that isn't mounted can be mounted."""
+_ERRORS_LEFT = 4
+"""This bit of e2fsck's exit code says that somebody must repair the file system by hand."""
 
 # Any host may format a volume, and every other host must be able to check and mount it. So the features are named here,
 # and don't depend on the defaults of the host that happens to format the volume. All of them work with Linux 5.3,
@@ -84,10 +87,17 @@ async def make(device: Path, content: str, lock: int) -> None:
         await programs.run("mkfs.xfs", "-q", "-f", "-K", *features, str(device), lock=lock)
 
 
-async def mount(device: Path, content: str, point: Path, capability: Capability, lock: int) -> None:
-    """Check the file system as a boot would, and mount it."""
+async def mount(device: Path, content: str, point: Path, capability: Capability, lock: int, repair: str = "") -> None:
+    """Check the file system as a boot would, and mount it. `repair` tells the user how to run e2fsck by hand."""
     if content == EXT4:
-        await programs.run("e2fsck", "-p", str(device), lock=lock, good=_MENDED)
+        try:
+            await programs.run("e2fsck", "-p", str(device), lock=lock, good=_MENDED)
+        except programs.ProgramFailed as failure:
+            if not (repair and failure.exit_code > 0 and failure.exit_code & _ERRORS_LEFT):
+                raise
+            # The cure comes first, because health shortens a long text.
+            cure = f"ext4 needs a repair: stop all that wants the volume, and then run on this host {repair}"
+            raise Refusal(failure.code, f"{cure}. {failure.text}") from None
     # A clone has its source's UUID, for which XFS would refuse the second mount.
     flags = [*capability.flags, "ro" if capability.read_only else "rw", *(["nouuid"] if content == XFS else [])]
     await programs.run("mount", "-t", content, "-o", ",".join(flags), str(device), str(point), lock=lock)

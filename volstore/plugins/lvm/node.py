@@ -66,8 +66,9 @@ class Node(DeviceNode):
             await devices.activate(group, name, lock)
             if volume.content == BLOCK:
                 return
+            repair = f"`v={group.name}/{name}; lvchange -ay -K $v && e2fsck -f /dev/$v; lvchange -an $v`"
             try:
-                await file_systems.mount(device, volume.content, staging, capability, lock)
+                await file_systems.mount(device, volume.content, staging, capability, lock, repair)
             except Refusal:
                 await devices.deactivate(device, lock)
                 raise

@@ -48,6 +48,12 @@ _SETTINGS = (
 )
 
 
+class ProgramFailed(Refusal):
+    def __init__(self, name: str, exit_code: int, said: str) -> None:
+        super().__init__("INTERNAL", f"{name} failed with exit code {exit_code}: {said}")
+        self.exit_code = exit_code
+
+
 def find(name: str) -> str:
     """The program's path. Raises Refusal."""
     path = shutil.which(name, path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin")
@@ -73,7 +79,7 @@ async def run(name: str, *arguments: str, lock: int | None = None, good: Contain
     # LVM surrounds the reason with warnings about other things, such as the size of a thin pool.
     reasons = [line for line in lines if line.strip() and not _ASIDE.match(line)] or lines
     said = " ".join(" ".join(reasons).split())[-_LONGEST_ERROR:]
-    raise Refusal("INTERNAL", f"{arguments[0] if name == 'lvm' else name} failed with exit code {code}: {said}")
+    raise ProgramFailed(arguments[0] if name == "lvm" else name, code, said)
 
 
 def _start(command: list[str], lock: int | None, output: int, errors: int) -> subprocess.Popen[bytes]:

@@ -99,7 +99,9 @@ class Node(DeviceNode):
         if str(staging) not in points:
             if points or mountinfo.read().at(str(staging)):
                 raise Refusal("FAILED_PRECONDITION", f"{name} is mounted elsewhere, or something else is at {staging}")
-            await file_systems.mount(note.device, note.content, staging, capability, lock)
+            # DRBD lets only the holder open the device, and a waiting mount makes this host the holder.
+            repair = f"`e2fsck -f {note.device}` while `volstore mount --wait 24h VOLUME DIR` waits"
+            await file_systems.mount(note.device, note.content, staging, capability, lock, repair)
         # The device may have grown while no host had it mounted.
         if not capability.read_only and await threads.shared(_has_room, note.device, note.content):
             try:
