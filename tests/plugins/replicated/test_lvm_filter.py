@@ -42,3 +42,19 @@ def test_the_owners_own_choice_of_devices_stays(file, capsys, name, text, warns)
     before = file.read_text()
     lvm_filter.add()
     assert (file.read_text(), "can hang" in capsys.readouterr().err) == (before, warns)
+
+
+@pytest.mark.parametrize(
+    ("setting", "warns"),
+    [
+        ('filter = ["r|sdb|", "a|.*|"]', True),
+        ('filter = [\n"r|drbd|",\n"a/.*/"\n]', True),
+        ('# filter = [ "a|.*|" ]', False),
+        ('global_filter = ["a|.*|"]', False),
+        ('filter = ["a|sdb|", "r|.*|"]', False),
+    ],
+)
+def test_a_filter_that_accepts_the_links_of_all_devices_gets_a_warning(file, capsys, setting, warns):
+    (file.parent / "lvm.conf").write_text(f"devices {{\n{setting}\n}}")
+    lvm_filter.add()
+    assert ('remove "a' in capsys.readouterr().err) == warns

@@ -21,6 +21,8 @@ devices {{
 \tfilter = [{_PATTERN}]
 }}
 """.encode()
+_ACCEPTS_ALL = re.compile(rb'(?m)^(?![^#\n]*global_filter)[^#\n]*("a(.)\.\*/?\2")')
+"""LVM reads a device if the filter accepts any of its paths, so this pattern lets a DRBD device in by a link."""
 
 
 def _content(name: str) -> bytes:
@@ -36,9 +38,16 @@ def _replace(file: Path, content: bytes) -> None:
 def add() -> None:
     """Raises OSError."""
     file, own = FOLDER / "lvmlocal.conf", _content("lvmlocal.conf")
-    is_filtered = re.search(rb"(?m)^[^#\n]*filter\s*=[^#\n]*drbd", own + b"\n" + _content("lvm.conf"))
+    settings = own + b"\n" + _content("lvm.conf")
     # With a devices file, LVM reads only the devices in it, and complains of any filter.
-    if is_filtered or not file.exists() or (FOLDER / "devices/system.devices").exists():
+    if not file.exists() or (FOLDER / "devices/system.devices").exists():
+        return
+    if found := _ACCEPTS_ALL.search(settings):
+        complain(
+            f"Warning: LVM's commands can hang during a failover: remove {found[1].decode(errors='replace')} from the "
+            f"filter in {FOLDER}. LVM accepts the devices that no pattern matches anyway"
+        )
+    if re.search(rb"(?m)^[^#\n]*filter\s*=[^#\n]*drbd", settings):
         return
     if re.search(rb"(?m)^[^#\n]*\bfilter\s*=", own):
         complain(f"Warning: LVM's commands can hang during a failover: put {_PATTERN} first in the filter of {file}")
