@@ -56,6 +56,23 @@ def test_adopt_does_not_trust_the_work_from_before_a_restore(fleet: Fleet) -> No
     assert f"db1 at {path} can't be adopted" in said, said
 
 
+@pytest.mark.slow
+def test_adopt_says_how_to_keep_a_volume_that_a_restored_registry_has_on_its_former_host(fleet: Fleet) -> None:
+    former, present = fleet.host("h1"), fleet.host("h2")
+    for host in (former, present):
+        host.start()
+        host.ready()
+    fleet.volume("db1")
+    former.mount()
+    backup = ask_snapshot_route(fleet, "GET")
+    former.unmount()
+    present.mount()
+    rebuild(fleet, backup)
+    until(lambda: "once the other host has given it up" in present.run("node", "adopt")[2], present.text)
+    until(lambda: former.run("unmount", "db1")[0] == 0, former.text)
+    until(lambda: present.run("node", "adopt")[0] == 0, present.text)
+
+
 def test_a_volume_that_a_restored_registry_does_not_list_stays_mounted_and_is_adopted(fleet: Fleet) -> None:
     one, two = fleet.host("h1"), fleet.host("h2")
     for host in (one, two):

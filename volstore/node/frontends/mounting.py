@@ -41,6 +41,7 @@ from volstore.node.reconcile.record import DONE, Target, inside
 from volstore.node.reconcile.steps import STAGING
 from volstore.node.registry import Refused
 from volstore.node.work import RegistryUnavailable, is_hold
+from volstore.protocol import refusals
 from volstore.protocol.work import ATTACHED, READ, Attachment, Claim
 
 T = TypeVar("T")
@@ -598,7 +599,13 @@ class Mounting:
                 await self._claiming.release(wanted, target.allocation_id, force=False)
                 raise
         except RequestFailed as error:
-            return Update("waits", f"{name} can't be adopted: {error}; volstore unmount --force removes it here")
+            text = f"{name} can't be adopted: {error}; volstore unmount --force removes it here"
+            if error.reason in (refusals.TAKEN, refusals.LEAVING):
+                text += (
+                    ". To keep it here instead, repeat this command once the other host has given it up, which can "
+                    "take ten minutes after a move"
+                )
+            return Update("waits", text)
         self.unmounts.discard(target.allocation_id)
         return Update("step", f"{name} is adopted")
 
