@@ -489,6 +489,7 @@ export interface KeptVolumeView {
   ExternalID: string
   ID: string
   InBin: boolean
+  Lost: boolean
   ModifyIndex: number
   Namespace: string
   OperationID: string

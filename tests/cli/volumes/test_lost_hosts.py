@@ -140,8 +140,9 @@ async def test_a_restored_volume_is_not_given_the_disk_of_its_lost_hosts_again(o
     await owner.follows("node replace")
     for name in "ab":
         owner.sets_up(name)
-    await owner.follows("volume revert")
+    reverted = await owner.follows("volume revert")
     assert "--from-backup=v/" in owner.typed[-1]
+    assert "To undo" not in reverted.stderr
     assert "--from-bin" not in (await cli("volume", "restore", "v")).stderr
     assert "would have no data" in (await cli("volume", "revert", "v", "--from-bin", DISK[1])).stderr
     assert owner.machine.read() == "saved rows"

@@ -28,6 +28,7 @@ from volstore.api.volumes.restoring import EXTERNAL_ID
 from volstore.api.volumes.snapshot_survival import independent_copy_parameters, snapshots_survive
 from volstore.common.text import bytes_text
 from volstore.core.acl.callers import WRITE_VOLUME
+from volstore.core.attachments.unreachable import has_no_host
 from volstore.core.facts.values import protects
 from volstore.core.kept import bin, snapshot_sources
 from volstore.core.kept import commands as kept_commands
@@ -53,6 +54,7 @@ class KeptVolumeView(View):
       nanoseconds since 1970, and are 0 if there is no such time.
     - `OperationID` is the operation that is destroying the disk, and `Error` says why the last try didn't destroy it.
     - `Damaged` says that a delete of the disk was begun, so files may be missing.
+    - `Lost` says that the disk is replicated, and that both of its hosts have left the cluster.
     - `UsedBytes` is the space that the disk takes, or null if its plugin doesn't say.
     """
 
@@ -64,6 +66,7 @@ class KeptVolumeView(View):
     external_id: str
     id: str
     in_bin: bool
+    lost: bool
     modify_index: int
     namespace: str
     operation_id: str
@@ -85,6 +88,7 @@ def _view(state: State, row: KeptVolume, used: int | None = None) -> KeptVolumeV
         external_id=row.volume.external_id,
         id=row.volume.id,
         in_bin=row.in_bin,
+        lost=state.replicas.of(row.volume) is not None and has_no_host(state, row.volume),
         modify_index=row.modify_index,
         namespace=row.namespace,
         operation_id=destruction.id if destruction is not None else "",

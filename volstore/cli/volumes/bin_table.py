@@ -40,10 +40,11 @@ def advice(words: str, row: Row, **options: str) -> str:
 
 
 def tell_how_to_undo(client: SyncClient, volume_id: str) -> None:
-    """After a revert, print the command that gives the volume its former disk back."""
+    """After a revert, print the command that gives the volume its former disk back, unless that disk is lost."""
     for row in [row for row in kept_volumes(client, volume_id) if row["Why"] == "reverted"][-1:]:
-        undo = advice("volume revert", row, **{"from-bin": row["ExternalID"]})
-        complain(f"To undo this until {date(row['DestroyTime'])}: {undo}")
+        if not row.get("Lost"):
+            undo = advice("volume revert", row, **{"from-bin": row["ExternalID"]})
+            complain(f"To undo this until {date(row['DestroyTime'])}: {undo}")
 
 
 def date(nanoseconds: int) -> str:
