@@ -66,6 +66,7 @@ def write(tree, folder):
         owner = {"Cluster": site.ask("GET", "/v1/volumes/backups/target").get("Cluster")}
         for volume, days in (("db", ("monday", "tuesday")), ("größe,1", ("friday",))):
             site.node.done(tree, f"volume create {volume} --class files --size 64MiB")
+            site.node.done(tree, f"volume protect {volume}")  # Since 0.6.0, a recovery brings such a setting back.
             for day in days:
                 with mounted(site, volume) as path:
                     _add_files(path, day)

@@ -351,6 +351,8 @@ def node_files(directory):
     stored = {"id": identity.id, "secret": identity.secret, "records": written}
     if feature_level() >= 12:
         stored |= hold_and_batch(Path(directory))
+    if feature_level() >= 13:
+        stored["left"] = left_container(Path(directory), *stored["holds"])
     json.dump(msgspec.to_builtins(stored), sys.stdout)
 
 
@@ -379,6 +381,24 @@ def hold_and_batch(directory):
     store.load()  # This makes the folder.
     store.write(hold)
     return {"holds": [hold], "batch": batches.mark(directory / "restic", "/backups/v")}
+
+
+def left_container(directory, hold):
+    """Store that Docker must not bring a container of this hold back, beside Docker's own record. Return its ID."""
+    from volstore.node.holds.left_containers import LeftContainers
+
+    (folder := Path("containers", "d" * 64)).mkdir(parents=True)
+    labels = {"project": "shop", "service": "db", "oneoff": "False"}
+    record = {
+        "Config": {"Labels": {f"com.docker.compose.{name}": value for name, value in labels.items()}},
+        "MountPoints": {"/data": {"Name": "v", "Driver": "volstore"}},
+        "State": {"StartedAt": "2027-01-01T00:00:00Z"},
+    }
+    (folder / "config.v2.json").write_text(json.dumps(record))
+    (folder / "hostconfig.json").write_text('{"RestartPolicy": {"Name": "always"}}')
+    project = hold.project._replace(records="containers")
+    LeftContainers(directory / "left-containers.json").note(msgspec.structs.replace(hold, project=project))
+    return folder.name
 
 
 def replica_files(directory):

@@ -16,6 +16,7 @@ from volstore.core.fsm import Fsm
 from volstore.linux.mounts.mountinfo import MountTable
 from volstore.node.backups import batches
 from volstore.node.holds.hold_store import HoldStore
+from volstore.node.holds.left_containers import LeftContainers
 from volstore.node.host import state_dir as place
 from volstore.node.host.state_dir import load_identity
 from volstore.node.reconcile.record_store import RecordStore
@@ -28,6 +29,7 @@ ARCHIVES = sorted(
 WITH_FILES = [one for one in trees.RELEASES if (trees.RECORDS / one / "files.tar.xz").exists()]
 WITH_COPIES_AND_BACKUPS = sorted(set(trees.RELEASES) - {"a31797f", "1db1853f", "cc3796d3", "91cd7c68"})
 WITH_HOLDS = [one for one in WITH_COPIES_AND_BACKUPS if one != "9c88811d"]
+SINCE_LEVEL_13 = [one for one in WITH_HOLDS if one != "3325e9e6"]
 ALWAYS_REFUSED = "begin-job"
 """No release has a kind of job that this command could begin, so only its refusal can be recorded."""
 FILLED_SINCE = ("Hash", "AccessMode", "AttachmentMode")
@@ -151,7 +153,7 @@ def test_commands_keep_their_bytes_and_their_effects(release, share):
 
 
 @pytest.mark.parametrize("release", WITH_FILES)
-def test_a_node_agent_keeps_its_identity_and_its_records(release, tmp_path):
+def test_a_node_agent_keeps_its_identity_and_its_records(release, tmp_path, monkeypatch):
     expected = unpacked(f"{release}/files.tar.xz", tmp_path)
     directory = tmp_path / "node"
     with pytest.raises(place.WrongStateDir, match="another machine"):
@@ -170,6 +172,9 @@ def test_a_node_agent_keeps_its_identity_and_its_records(release, tmp_path):
         holds = json.loads(msgspec.json.encode(HoldStore(directory / "holds").load()))
         assert list(losses(expected["holds"], holds, (), "holds")) == []
         assert batches.mark(directory / "restic", "/backups/v") == expected["batch"]
+    if release in SINCE_LEVEL_13:
+        monkeypatch.chdir(tmp_path)  # The recorded path of Docker's records is relative.
+        assert LeftContainers(directory / "left-containers.json").of("v") == [expected["left"]]
 
 
 @pytest.mark.parametrize("release", WITH_FILES)
@@ -204,3 +209,6 @@ def test_a_new_cluster_lists_and_restores_each_backup_of_a_volume(release, tmp_p
             site.node.done(site.tree, f"volume create new{number} --from-backup {backup['listed']['Name']}")
             with backup_target.mounted(site, f"new{number}") as path:
                 assert backup_target.files_below(path) == backup["files"]
+        if release in SINCE_LEVEL_13:
+            site.node.done(site.tree, "volume create db --from-backup db")
+            assert site.ask("GET", "/v1/volume/csi/db")["Protected"]
