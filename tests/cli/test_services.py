@@ -6,8 +6,12 @@ import pytest
 
 from tests.core.machine import volume
 from tests.core.standbys import KEY, finds, with_inventories
+from volstore.cli import services
+from volstore.cli.nodes import fences
 from volstore.client import Client, Connection
 from volstore.core.failover.commands import SetFailover
+from volstore.core.standbys.inventories import ReportFindings
+from volstore.core.standbys.rows import Findings, Inventory
 
 
 @pytest.fixture
@@ -48,6 +52,29 @@ async def test_the_list_says_why_a_service_would_not_fail_over(cli, url):
 async def test_a_command_succeeds_only_once_the_host_has_followed(cli, url, words, code, text):
     result = await cli("service", *words.split(), "--address", url)
     assert (result.code, text in result.stdout + result.stderr) == (code, True), result
+
+
+@pytest.mark.parametrize(
+    ("by_hand", "misplaced", "answer", "state"),
+    [
+        (True, "no mount", False, "running"),
+        (True, "no mount", True, "stopped"),
+        (True, "", False, "stopped"),
+        (False, "no mount", False, "stopped"),
+    ],
+)
+async def test_a_stop_asks_a_person_before_it_may_delete_data(
+    cli, registries, monkeypatch, by_hand, misplaced, answer, state
+):
+    machine = with_inventories("ab")
+    machine.done(ReportFindings(*KEY, "a", "run", Inventory(), Findings(misplaced=misplaced)))
+    registry, url = await registries()
+    registry._machine.load(list(machine.state.capture().chunks()))()
+    monkeypatch.setattr(services, "is_typed_by_hand", lambda: by_hand)
+    monkeypatch.setattr(fences, "has_terminal", lambda: True)
+    monkeypatch.setattr("click.confirm", lambda question, err: answer and misplaced in question)
+    await cli("service", "stop", "--detach", "v", "--address", url)
+    assert json.loads((await cli("service", "status", "--json", "v", "--address", url)).stdout)["DesiredState"] == state
 
 
 async def test_the_client_sets_the_state(url):
