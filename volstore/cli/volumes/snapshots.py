@@ -284,7 +284,8 @@ def schedule(
 ) -> None:
     """Show or change the schedule of a volume's snapshots.
 
-    The first is taken at once. The newest three always stay, and so do all that no schedule took.
+    An existing volume gets its first snapshot at once, and a new volume after one period. The newest three snapshots
+    always stay, and so do all that no schedule took.
 
     A schedule stops no service, so with the directory plugin it is no backup of a running database. Its snapshots are
     then marked as inconsistent, and the newest three without that mark stay too.
