@@ -211,4 +211,4 @@ def test_a_new_cluster_lists_and_restores_each_backup_of_a_volume(release, tmp_p
                 assert backup_target.files_below(path) == backup["files"]
         if release in SINCE_LEVEL_13:
             site.node.done(site.tree, "volume create db --from-backup db")
-            assert site.ask("GET", "/v1/volume/csi/db")["Protected"]
+            assert site.ask("GET", "/v1/volume/csi/db/facts")["Protected"]
