@@ -59,18 +59,22 @@ def test_adopt_does_not_trust_the_work_from_before_a_restore(fleet: Fleet) -> No
 @pytest.mark.slow
 def test_adopt_says_how_to_keep_a_volume_that_a_restored_registry_has_on_its_former_host(fleet: Fleet) -> None:
     former, present = fleet.host("h1"), fleet.host("h2")
-    for host in (former, present):
-        host.start()
-        host.ready()
+    present.start()
+    present.ready()
+    former.start_driver()
+    former.start_agent("--node-only", "dirs")  # No call must go to this host once it is dead.
+    former.ready()
     fleet.volume("db1")
     former.mount()
     backup = ask_snapshot_route(fleet, "GET")
     former.unmount()
     present.mount()
+    former.agent.kill()  # A living host may wait ten minutes before it gives up a mount that it doesn't remember.
     rebuild(fleet, backup)
     until(lambda: "once the other host has given it up" in present.run("node", "adopt")[2], present.text)
-    until(lambda: former.run("unmount", "db1")[0] == 0, former.text)
-    until(lambda: present.run("node", "adopt")[0] == 0, present.text)
+    fleet.ask("PUT", f"/v1/node/{former.id}/fence", {"Reason": "it is off", "Force": True})
+    # If the restore has held the detach back, the controller learns of it only when its poll of a minute ends.
+    until(lambda: present.run("node", "adopt")[0] == 0, lambda: present.run("node", "adopt")[2], seconds=180)
 
 
 def test_a_volume_that_a_restored_registry_does_not_list_stays_mounted_and_is_adopted(fleet: Fleet) -> None:

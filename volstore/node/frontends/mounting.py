@@ -601,10 +601,7 @@ class Mounting:
         except RequestFailed as error:
             text = f"{name} can't be adopted: {error}; volstore unmount --force removes it here"
             if error.reason in (refusals.TAKEN, refusals.LEAVING):
-                text += (
-                    ". To keep it here instead, repeat this command once the other host has given it up, which can "
-                    "take ten minutes after a move"
-                )
+                text += ". To keep it here instead, repeat this command once the other host has given it up"
             return Update("waits", text)
         self.unmounts.discard(target.allocation_id)
         return Update("step", f"{name} is adopted")
