@@ -14,6 +14,11 @@ from volstore.linux.mounts import mountinfo
 from volstore.node.host import probes
 print(*(fault.text for fault in asyncio.run(probes.faults(mountinfo.read(), ["/mnt/ext4"], [])).values()))
 """
+# When its journal fails, ext4 refuses writes on Debian 12, and shuts down on Debian 13.
+_FAULT_BY_ERROR = {
+    "Read-only file system": "has become read-only",
+    "Input/output error": "is dead (Input/output error)",
+}
 
 
 @pytest.mark.parametrize("kind", ["smb", "fuse"])
@@ -44,7 +49,8 @@ def test_an_ext4_that_refuses_writes_is_noticed(cluster):
     assert a.sh("/opt/volstore/bin/python /run/probe.py") == "\n"
 
     cluster.lab.tgtadm(f"-m logicalunit -o update -t {target} -l 1 --params readonly=1")
-    until(lambda: "Read-only file system" in a.run("touch /mnt/ext4/$RANDOM; sync").stdout, "ext4 gives up")
+    until(lambda: a.run("sync; touch /mnt/ext4/$RANDOM").returncode, "ext4 gives up")
     cluster.lab.tgtadm(f"-m logicalunit -o update -t {target} -l 1 --params readonly=0")
-    assert "has become read-only" in a.sh("/opt/volstore/bin/python /run/probe.py")
+    error = a.run("touch /mnt/ext4/new").stdout.rpartition(": ")[2].strip()
+    assert _FAULT_BY_ERROR[error] in a.sh("/opt/volstore/bin/python /run/probe.py")
     a.sh("umount /mnt/ext4")
