@@ -46,6 +46,10 @@ def fails_over(replicas):
 @contextlib.contextmanager
 def running_release(commit, guest_image, folder):
     release = check_out(commit, folder, "cluster", "volstore", "deploy")
+    # Release 0.4.0 asks posix_spawn for a new session. For Debian 13, the hub has conda-forge's Python, which refuses.
+    services = release / "volstore/setup/services.py"
+    text = services.read_text().replace('noting = ["/bin/sh"', 'noting = ["/usr/bin/setsid", "/bin/sh"')
+    services.write_text(text.replace("setsid=True,", ""))
     compileall.compile_dir(release, quiet=1)
     with Lab(guest_image) as lab:
         cluster = OldCluster(lab, release)
