@@ -7,12 +7,14 @@ from tests.machines.helpers import check_that_only_the_used_volume_stays
 
 _SHARE = "[global]\nmap to guest = Bad User\nload printers = no\n[volumes]\npath = /smb\nwritable = yes\n"
 _SHARE += "guest ok = yes\nforce user = root\n"
-# The node agent's probe, by itself: none of volstore's own plugins mounts a whole LUN.
+# The node agent's probes, by themselves: none of volstore's own plugins mounts a whole LUN.
 _PROBE = """
 import asyncio
 from volstore.linux.mounts import mountinfo
 from volstore.node.host import probes
+from volstore.node.own_disk import why_unwritable
 print(*(fault.text for fault in asyncio.run(probes.faults(mountinfo.read(), ["/mnt/ext4"], [])).values()))
+print(why_unwritable("/mnt/ext4"), end="")
 """
 # When its journal fails, ext4 refuses writes on Debian 12, and shuts down on Debian 13.
 _FAULT_BY_ERROR = {
@@ -52,5 +54,7 @@ def test_an_ext4_that_refuses_writes_is_noticed(cluster):
     until(lambda: a.run("sync; touch /mnt/ext4/$RANDOM").returncode, "ext4 gives up")
     cluster.lab.tgtadm(f"-m logicalunit -o update -t {target} -l 1 --params readonly=0")
     error = a.run("touch /mnt/ext4/new").stdout.rpartition(": ")[2].strip()
-    assert _FAULT_BY_ERROR[error] in a.sh("/opt/volstore/bin/python /run/probe.py")
+    as_volume, as_own_disk = a.sh("/opt/volstore/bin/python /run/probe.py").splitlines()
+    assert _FAULT_BY_ERROR[error] in as_volume
+    assert as_own_disk.startswith("the disk of /mnt/ext4 is ")
     a.sh("umount /mnt/ext4")

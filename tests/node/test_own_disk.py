@@ -13,6 +13,11 @@ fallocate -l 1M $0/large; "$@"
 truncate -s 0 $0/large $0/last; "$@"
 mount -o remount,ro $0; "$@"
 """
+_ERRORS = """truncate -s 200M $0.img; mkfs.ext4 -q $0.img; mount -o loop,errors=continue $0.img $0
+trigger=/sys/fs/ext4/$(basename $(findmnt -no SOURCE $0))/trigger_fs_error
+echo harmless >$trigger; "$@"
+mount -o remount,errors=remount-ro $0; echo fatal >$trigger; "$@"
+"""
 
 
 @needs_root
@@ -21,3 +26,13 @@ def test_a_disk_without_blocks_or_inodes_and_a_read_only_disk_are_named(tmp_path
     command = ["unshare", "-m", "sh", "-ec", _STEPS, tmp_path, sys.executable, "-c", _LOOK, tmp_path]
     said = subprocess.check_output(command, text=True, timeout=120).splitlines()
     assert said == ["", *(f"the disk of {tmp_path} is {word}" for word in ("full", "full", "read-only"))]
+
+
+@needs_root
+@pytest.mark.slow
+def test_an_ext4_is_named_once_it_has_given_up(tmp_path):
+    (disk := tmp_path / "disk").mkdir()
+    command = ["unshare", "-m", "sh", "-ec", _ERRORS, disk, sys.executable, "-c", _LOOK, disk]
+    harmless, fatal = subprocess.check_output(command, text=True, timeout=120).splitlines()
+    assert harmless == ""
+    assert fatal in (f"the disk of {disk} is {word}" for word in ("read-only", "failing"))  # Kernels differ.

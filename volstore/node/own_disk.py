@@ -12,6 +12,7 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
+from volstore.linux.mounts import ext4
 from volstore.protocol.replica_notes import RESET_RECORD
 from volstore.protocol.replicas import RESETS
 from volstore.protocol.service_events import UNWRITABLE_ATTRIBUTE
@@ -20,15 +21,17 @@ LOOK_SECONDS = 5.0
 _NEEDED = 2**18
 """The records and the mount points of a service take less than this."""
 _PLENTY = 2**26
-_REASONS = {errno.ENOSPC: "full", errno.EDQUOT: "full", errno.EROFS: "read-only"}
+_REASONS = {errno.ENOSPC: "full", errno.EDQUOT: "full", errno.EROFS: "read-only", errno.EIO: "failing"}
 
 
 def why_unwritable(directory: Path) -> str:
-    """The figures don't say how much of a nearly full disk root may still use, so then a trial decides."""
+    """The figures say neither how much of a nearly full disk root may still use, nor whether ext4 has got over an
+    error. So in those cases a trial decides."""
     try:
         found = os.statvfs(directory)
         lacks_inodes = found.f_files and not found.f_favail
-        if found.f_bavail * found.f_frsize < _PLENTY or lacks_inodes or found.f_flag & os.ST_RDONLY:
+        may_have_failed = found.f_flag & os.ST_RDONLY or ext4.has_had_errors(directory)
+        if found.f_bavail * found.f_frsize < _PLENTY or lacks_inodes or may_have_failed:
             with tempfile.TemporaryFile(dir=directory) as trial:
                 os.posix_fallocate(trial.fileno(), 0, _NEEDED)
     except OSError as error:

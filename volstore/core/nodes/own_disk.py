@@ -10,7 +10,7 @@ from volstore.core.problem import PROBLEM, Problem, declare
 from volstore.core.state import State
 from volstore.protocol.service_events import UNWRITABLE_ATTRIBUTE
 
-NODE_DISK = declare("node-disk", PROBLEM, "A host's own disk is full or read-only.", "Make room there, or repair it.")
+NODE_DISK = declare("node-disk", PROBLEM, "A host's own disk is full or has failed.", "Make room there, or repair it.")
 
 
 def why_unwritable(node: Node) -> str:

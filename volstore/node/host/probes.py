@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from volstore.linux.mounts import ext4
 from volstore.linux.mounts.mountinfo import Mount, MountTable
 from volstore.linux.process.children import TookTooLong, ask_child
 
@@ -102,13 +103,5 @@ def _ask_ext4(mount: Mount) -> None:
     except OSError as error:
         if error.errno != errno.ENODATA:
             raise
-    # After an error, Debian 12's kernel refuses all writes and still lists the file system as writable, so only an
-    # attempt to write tells. Removing an attribute that doesn't exist changes nothing. It would wait for a frozen file
-    # system, though, so a file system that has never had an error is spared the attempt.
-    if not mount.read_only and _has_had_errors(mount):
-        os.removexattr(mount.point, _NO_ATTRIBUTE)
-
-
-def _has_had_errors(mount: Mount) -> bool:
-    name = Path("/sys/dev/block", mount.device).resolve().name
-    return Path("/sys/fs/ext4", name, "errors_count").read_text().strip() != "0"
+    if not mount.read_only and ext4.has_had_errors(mount.point):
+        os.removexattr(mount.point, _NO_ATTRIBUTE)  # The attribute doesn't exist, so this write changes nothing.
