@@ -27,9 +27,10 @@ def begin_large_file(replicas, holder):
     replicas.on(holder, f"{writing} &>/dev/null & until [ $(stat -c %s {file}) -gt 2000000 ]; do sleep 0.1; done")
 
 
-def advice(replicas):
-    lines = replicas.until(lambda: "switch that host off" in (said := replicas.problems()) and said, "health advises")
-    return next(line for line in lines.splitlines() if "switch that host off" in line)
+def advised_fence(replicas):
+    """Other problems advise to switch the host off too, but only that of its replicated volumes offers a fence."""
+    advice = re.compile("switch that host off. If you can't switch it off, run `(.*?)`")
+    return replicas.until(lambda: advice.search(replicas.problems()), "health advises")[1]
 
 
 @pytest.mark.parametrize("role", ["standby", "holder"])
@@ -66,7 +67,7 @@ def test_without_the_reset_health_advises_and_a_fence_frees_the_volume(replicas,
     replicas.on(a, "systemctl stop volstore-reset")
     resets = a.resets()
     FAULTS[fault](a.root_disk)
-    fence = advice(replicas).split("`")[1]
+    fence = advised_fence(replicas)
     assert replicas.drbd(b).connection == "Connected"
     replicas.hub(fence)
     replicas.serves(b)
