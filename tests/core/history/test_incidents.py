@@ -20,6 +20,7 @@ from volstore.core.history import failures, incidents
 from volstore.core.history.incidents import failovers_since, incidents_of
 from volstore.core.history.reading import as_of
 from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.nodes.removal import RemoveLostNode
 from volstore.core.standbys.commands import LeaveQueue, MoveVolume
 from volstore.core.state import State
 from volstore.core.volume_backups.commands import BackUpVolume
@@ -65,6 +66,16 @@ def test_a_takeover_is_one_failover_on_every_server():
     assert failovers_since(State.restored(machine.state.capture().chunks()), before) == [moved]
     assert failovers_since(machine.state, moved.index) == []
     assert list(as_of(machine.state, *KEY, before).write_claims) == ["a"]
+
+
+def test_a_failover_is_still_told_after_its_host_was_removed():
+    machine = held()
+    machine.done(SetNodeStatus("a", "down"))
+    ask(machine, "b", TAKE_OVER)
+    machine.done(claim("b"))
+    machine.done(FenceNode("a", on=True))
+    machine.done(RemoveLostNode("a"))
+    assert told(machine)[-1].text.startswith("failed over from the removed node a to host b")
 
 
 def test_a_failover_is_told_beside_the_summary_that_earlier_releases_gave():

@@ -107,16 +107,21 @@ def _leaving(some: Sequence[Change]) -> list[str]:
     return [claim.node_id for claim in (*writers, *released) if claim is not None]
 
 
+def _host(state: State, node_id: str) -> str:
+    """A history outlives its hosts, and the name of a removed host isn't stored."""
+    return f"{'host' if state.node(node_id) is not None else 'the removed'} {host_name(state, node_id)}"
+
+
 def _failover_words(state: State, node_id: str, between: Sequence[Change]) -> str:
     """Describe the failover to this node, or return "" if there was none. `between` has the changes since the previous
     writer's claim, newest first. The newest reason for which that writer left decides."""
     former = next(iter(_leaving(between)), node_id)
     if former == node_id:
         return ""
-    moved = f"failed over from host {host_name(state, former)} to host {host_name(state, node_id)}"
+    moved = f"failed over from {_host(state, former)} to {_host(state, node_id)}"
     for change in takewhile(lambda change: change.cause not in (*changes.PLANNED, changes.SERVICE_STOPPED), between):
         if change.cause in (changes.HOST_CRASHED, changes.SERVICE_FAILED):
             return f"{moved}, because {changes.failure_in(change)}"
         if change.cause in _TAKEN_AWAY and former in _leaving([change]):
-            return f"{moved}, because host {host_name(state, former)} {_TAKEN_AWAY[change.cause]}"
+            return f"{moved}, because {_host(state, former)} {_TAKEN_AWAY[change.cause]}"
     return ""
