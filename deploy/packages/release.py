@@ -51,7 +51,13 @@ def main(target: Path) -> None:
 
 def git(*arguments: str) -> str:
     """The output of a git command in this tree."""
-    return subprocess.run(["git", "-C", str(ROOT), *arguments], capture_output=True, text=True, check=True).stdout
+    needs = "A package takes its date and its list of files from git"
+    if shutil.which("git") is None:
+        sys.exit(f"{needs}, so install git.")
+    ran = subprocess.run(["git", "-C", str(ROOT), *arguments], stdout=subprocess.PIPE, text=True, check=False)
+    if ran.returncode != 0:
+        sys.exit(f"{needs}, which can't read {ROOT}. Build in a clone, as the user who owns the clone.")
+    return ran.stdout
 
 
 def install(wheels: Path, *where: str, python: Path | None = None) -> None:

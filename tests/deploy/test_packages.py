@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 import sys
@@ -9,6 +10,7 @@ import tomllib
 import zipfile
 from pathlib import Path
 
+import pytest
 from packaging.requirements import Requirement
 
 from tests.checkout import tracked
@@ -38,6 +40,16 @@ def test_two_builds_have_the_same_bytes_and_all_that_the_program_needs(tmp_path:
     unused = (".md", ".ts")
     assert [name for name in sources if name not in packed and not name.endswith(unused)] == beside
     assert {f"{link}/{file.name}" for link in beside for file in (ROOT / link).iterdir()} <= packed
+
+
+@pytest.mark.parametrize(("variable", "cause"), [("GIT_DIR", "not a git repository"), ("PATH", "install git")])
+def test_a_build_without_a_clone_or_without_git_names_the_cause(tmp_path, variable, cause):
+    building = [sys.executable, ROOT / "deploy/packages/release.py", tmp_path / "dist"]
+    variables = {**os.environ, "LC_ALL": "C", variable: str(tmp_path)}
+    ran = subprocess.run(building, env=variables, capture_output=True, text=True, check=False)
+    assert ran.returncode == 1
+    assert cause in ran.stderr
+    assert "Traceback" not in ran.stderr
 
 
 def test_the_runtime_lock_has_what_runs_and_no_tools_of_tests() -> None:
