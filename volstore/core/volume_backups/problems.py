@@ -35,7 +35,7 @@ BACKUP_DAMAGED = declare("backup-damaged", PROBLEM, "A volume's backups are dama
 BACKUP_VANISHED = declare("backup-vanished", PROBLEM, "Backups have left the target before their time.", IN_TEXT)
 BACKUP_EMPTY = declare("backup-empty", PROBLEM, "A volume's last backup is empty, unlike an earlier backup.", IN_TEXT)
 BACKUPS_INCONSISTENT = declare(
-    "backups-inconsistent", PROBLEM, "A volume's last two backups are inconsistent.", IN_TEXT
+    "backups-inconsistent", PROBLEM, "A volume's last two backups, or its only backup, are inconsistent.", IN_TEXT
 )
 _GRACE = 10 * SECOND
 _IN_A_ROW = 2
