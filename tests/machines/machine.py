@@ -36,6 +36,9 @@ _KERNEL_WORDS = (
     " apparmor=0"  # Docker would ask for AppArmor's programs, which the guests lack.
     + "".join(f" systemd.mask={unit}" for unit in _UNNEEDED.split())
 )
+_PROCESSOR = "qemu64,-cx16"
+"""qemu 7.2 can leave garbage in the processor's flags after the instruction cmpxchg16b, which now and then makes a
+guest's kernel panic in its memory allocator. The kernel does without that instruction if the processor lacks it."""
 _BMC = """name "bmc"
 set_working_mc 0x20
 startlan 1
@@ -98,7 +101,7 @@ class Machine:
 
     def _qemu_arguments(self, port):
         image = self.lab.image
-        options = f"""-accel tcg -m 1024 -nodefaults -display none -qmp stdio -serial chardev:log
+        options = f"""-accel tcg -cpu {_PROCESSOR} -m 1024 -nodefaults -display none -qmp stdio -serial chardev:log
             -chardev file,id=log,append=on,path={self.folder}/console -kernel {image.kernel} -initrd {image.initrd}
             -chardev file,id=second,append=on,path={self.folder}/ttyS1 -serial chardev:second
             -netdev tap,id=net,ifname=tap{self.number},script=no,downscript=no
