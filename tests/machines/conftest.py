@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 from pathlib import Path
 
 import pytest
@@ -94,14 +95,26 @@ def pytest_collection_modifyitems(items):
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item):
-    """A failure shows the end of the server's log, and of each guest's journal. Its traceback is also printed at once,
-    because pytest's own report comes only at the end of the run, which is long."""
+    """A failure shows the end of the server's log, and of each guest's journal and console. Only the console tells of
+    a kernel's panic. The traceback is also printed at once, because pytest's own report comes only at the end of the
+    run, which is long."""
     report = yield
     if report.failed:
         print(f"\n{report.longreprtext}", flush=True)  # noqa: T201
-        for cluster in (value for value in getattr(item, "funcargs", {}).values() if isinstance(value, Cluster)):
+        values = getattr(item, "funcargs", {}).values()
+        for lab in {value.lab for value in values if isinstance(value, Cluster | Replicas | ThreeHosts)}:
+            for guest in lab.machines:
+                report.sections.append((f"console of {guest.name}", _end_of_console(guest)))
+        for cluster in (value for value in values if isinstance(value, Cluster)):
             report.sections.append(("log of s1", (cluster.folder / "volstore.log").read_text()[-4000:]))
             for guest in cluster.lab.machines:
                 with contextlib.suppress(RuntimeError, TimeoutError):  # the guest is off, or paused
                     report.sections.append((f"journal of {guest.name}", guest.journal()))
     return report
+
+
+def _end_of_console(guest):
+    """It has the kernel's last messages, even if the guest has booted since, and then systemd's last lines."""
+    lines = guest.console().splitlines()
+    kernel = [line for line in lines if re.match(r"\[ *\d+\.\d+\]", line)]
+    return "\n".join([*kernel[-100:], *lines[-10:]])

@@ -68,6 +68,7 @@ class Machine:
         self.address = f"10.0.0.{number}"
         self.folder, self.cgroup = lab.work / name, lab.cgroup / name
         self.folder.mkdir()
+        (self.folder / "console").touch()
         self.cgroup.mkdir()
         self.root_disk = Disk(self, "root", DISK_BYTES, lab.image.disk_with(model.root))
         self.own_disk = Disk(self, f"own-{name}", OWN_DISK_BYTES)
@@ -145,7 +146,9 @@ class Machine:
                         self.boots += 1
 
     def wait_for_boot(self, boots, timeout=PATIENCE):
-        """For a reset from inside the guest. `boots` is the value that `self.boots` had before the reset."""
+        """For a reset from inside the guest. `boots` is the value that `self.boots` had before the reset.
+        `timeout` counts by the guest's clock, because a boot also waits for the guest's own timers."""
+        timeout *= self.lab.clock.slowdown
         end = time.monotonic() + timeout
         while self.boots == boots:
             if not self.is_on or time.monotonic() > end:
@@ -184,8 +187,11 @@ class Machine:
 
     def resets(self):
         """Counts the panics and the resets by volstore-reset.service on the guest's console."""
-        console = (self.folder / "console").read_text(errors="replace")
+        console = self.console()
         return console.count("Kernel panic - not syncing: EXT4") + console.count("volstore resets this host")
+
+    def console(self):
+        return (self.folder / "console").read_text(errors="replace")
 
     @property
     def is_on(self):
