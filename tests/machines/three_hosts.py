@@ -230,7 +230,13 @@ class ThreeHosts:
         self.until(lambda: self.has_address(host), f"{host.name} has the address")
         self.commits()
         lost = self.committed() - self._given_up - set(self.sql("select number from rows"))
-        assert not lost, f"{len(lost)} commits are lost"
+        assert not lost, f"{len(lost)} commits are lost: {self._around(min(lost, key=int))}"
+
+    def _around(self, number):
+        """A commit's number is its time, so a gap after a lost commit shows that it was the last before a fault."""
+        noted = sorted(self.committed(), key=int)
+        at = noted.index(number)
+        return f"the first is {number}, among {noted[max(at - 2, 0) : at + 3]}"
 
     def settle(self):
         """Waits for two current copies, a holder and a standby. Returns those two hosts."""
