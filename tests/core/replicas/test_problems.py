@@ -85,6 +85,7 @@ def test_each_trouble_is_shown_with_a_cure_that_the_servers_accept(make, states,
     assert [problem[0] for problem in found(machine)] == kinds
     assert list(problems.of_one(machine.state, machine.volume("v"), machine.clock)) == found(machine)
     assert words in text
+    assert ("a power cut can lose the last synced writes" in text) == (make is troubles.holder_without_disk)
     assert ("copy use" in text) == (":use" in states)
     assert ("copy replace" in text) == (
         ":replace" in states or make in (troubles.dead_holder, troubles.holder_without_disk)
