@@ -6,8 +6,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 CONFTEST = """
 import os
 from tests.machines.progress import Progress
@@ -26,7 +24,6 @@ def test_second():
 """
 
 
-@pytest.mark.slow
 def test_only_a_whole_file_that_has_passed_on_the_same_code_is_left_out(tmp_path):
     (tmp_path / "conftest.py").write_text(CONFTEST)
     for name in "abc":

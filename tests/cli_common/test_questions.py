@@ -40,7 +40,6 @@ def typed_at_a_shell(line, folder):
         os.close(theirs)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "asks"),
     [

@@ -6,12 +6,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from tests.csi.world import needs_root
 from tests.node.backups.servers import program
 
-pytestmark = [pytest.mark.slow, needs_root]
+pytestmark = needs_root
 
 DOCS = Path(__file__).parents[2] / "docs"
 APART = ("unshare", "--net", "--mount", "--propagation", "private", "--pid", "--fork", "--kill-child", "--mount-proc")

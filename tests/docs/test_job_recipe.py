@@ -5,12 +5,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from tests.csi.world import needs_root
 from tests.process.builds import OPEN_LEVEL, at_the_open_level
 
-pytestmark = [needs_root, pytest.mark.slow]
+pytestmark = needs_root
 ROOT = Path(__file__).parents[2]
 _STEP = re.compile(r"(?:at the end|in a new file (\S+)) of `(volstore/[\w/.]+)`.*?```python\n(.*?)```", re.DOTALL)
 _LINES = (

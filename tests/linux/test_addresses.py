@@ -10,7 +10,7 @@ import pytest
 from tests.csi.world import needs_root
 from volstore.linux import addresses
 
-pytestmark = [needs_root, pytest.mark.slow]
+pytestmark = needs_root
 
 _NETWORK = """
 echo 0 | tee /proc/sys/net/ipv4/conf/*/promote_secondaries >/dev/null

@@ -56,7 +56,6 @@ def test_adopt_does_not_trust_the_work_from_before_a_restore(fleet: Fleet) -> No
     assert f"db1 at {path} can't be adopted" in said, said
 
 
-@pytest.mark.slow
 def test_adopt_says_how_to_keep_a_volume_that_a_restored_registry_has_on_its_former_host(fleet: Fleet) -> None:
     former, present = fleet.host("h1"), fleet.host("h2")
     present.start()
@@ -112,7 +111,6 @@ def test_a_volume_that_a_restored_registry_does_not_list_stays_mounted_and_is_ad
     two.mount()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("force", [False, True])
 def test_an_unmount_whose_claim_the_servers_lose_meanwhile_does_not_end_with_the_volume_mounted(
     fleet: Fleet, force: bool

@@ -3,8 +3,6 @@
 import subprocess
 import sys
 
-import pytest
-
 from tests.csi.world import needs_root
 
 _LOOK = "import sys; from volstore.node.own_disk import why_unwritable; print(why_unwritable(sys.argv[1]))"
@@ -21,7 +19,6 @@ mount -o remount,errors=remount-ro $0; echo fatal >$trigger; "$@"
 
 
 @needs_root
-@pytest.mark.slow
 def test_a_disk_without_blocks_or_inodes_and_a_read_only_disk_are_named(tmp_path):
     command = ["unshare", "-m", "sh", "-ec", _STEPS, tmp_path, sys.executable, "-c", _LOOK, tmp_path]
     said = subprocess.check_output(command, text=True, timeout=120).splitlines()
@@ -29,7 +26,6 @@ def test_a_disk_without_blocks_or_inodes_and_a_read_only_disk_are_named(tmp_path
 
 
 @needs_root
-@pytest.mark.slow
 def test_an_ext4_is_named_once_it_has_given_up(tmp_path):
     (disk := tmp_path / "disk").mkdir()
     command = ["unshare", "-m", "sh", "-ec", _ERRORS, disk, sys.executable, "-c", _LOOK, disk]

@@ -142,7 +142,6 @@ def guest(tmp_path):
         server.shutdown()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("state", "calls"), [(vcenter.ON, "stop vm\n"), (vcenter.SUSPENDED, "start vm\nstop vm\n")])
 async def test_fence_vmware_rest_really_ends_a_guest(guest, tmp_path, state, calls):
     (tmp_path / "vm").write_text(state)
@@ -150,7 +149,6 @@ async def test_fence_vmware_rest_really_ends_a_guest(guest, tmp_path, state, cal
     assert ((tmp_path / "calls").read_text(), (tmp_path / "vm").read_text()) == (calls, vcenter.OFF)
 
 
-@pytest.mark.slow
 async def test_a_suspended_guest_that_cannot_be_resumed_waits_for_a_person(guest, tmp_path):
     (tmp_path / "vm").write_text(vcenter.SUSPENDED)
     (tmp_path / "vm.refuses-start").touch()
@@ -158,7 +156,6 @@ async def test_a_suspended_guest_that_cannot_be_resumed_waits_for_a_person(guest
     assert (found.result, "may mean suspended" in found.message) == ("failed", True)
 
 
-@pytest.mark.slow
 async def test_a_misspelt_option_is_reported_before_anything_is_switched(guest, tmp_path):
     (tmp_path / "vm").write_text(vcenter.ON)
     misspelt = Switch(program=guest.program, options=guest.options | {"api_pth": "/rest"}, status_seconds=90)
@@ -195,7 +192,6 @@ def bmc(tmp_path):
         simulator.kill()
 
 
-@pytest.mark.slow
 async def test_fence_ipmilan_switches_off_and_on_again(bmc, tmp_path):
     await until(lambda: f":{int(bmc.options['ipport']):04X} " in Path("/proc/net/udp").read_text())
     assert await switch_off(REAL, [bmc]) == FenceResult("off", "fence_ipmilan switched it off")

@@ -9,8 +9,6 @@ import pytest
 from tests.csi.world import needs_root, until
 from tests.process.sites import a_site, status_of
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture(scope="module")
 def site():

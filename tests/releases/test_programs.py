@@ -12,7 +12,7 @@ from tests.process.builds import release
 from tests.releases import trees
 from tests.releases.site import QUOTA, running
 
-pytestmark = [pytest.mark.slow, needs_root, pytest.mark.xdist_group("programs")]
+pytestmark = [needs_root, pytest.mark.xdist_group("programs")]
 
 V_0_2_0, V_0_3_0, V_0_4_0 = "cc3796d3", "91cd7c68", "9c88811d"
 WRITABLE = {"RequestedCapabilities": [{"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}]}

@@ -192,7 +192,6 @@ async def lead(session, server):
 
 
 @needs_root
-@pytest.mark.slow
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("commit", [one for one in OLDER_RELEASES if one not in (FIRST_RELEASE, *builds.OF_THIS_LEVEL)])
 async def test_a_rolling_upgrade_fails_no_write_keeps_mounts_and_changes_no_output(commit, tmp_path):
@@ -217,7 +216,6 @@ async def test_a_rolling_upgrade_fails_no_write_keeps_mounts_and_changes_no_outp
 
 
 @needs_root
-@pytest.mark.slow
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("commit", builds.OF_THIS_LEVEL or ["this build"])
 async def test_an_upgrade_within_one_level_can_be_undone_on_every_server_and_node(commit, tmp_path):

@@ -3,15 +3,12 @@
 import importlib
 from types import SimpleNamespace
 
-import pytest
-
 from tests.releases import trees
 from volstore.core.facts.values import own_facts
 from volstore.core.fsm import Fsm
 from volstore.core.volume_backups import commands
 
 
-@pytest.mark.slow
 async def test_the_story_applies_every_command_of_backups_and_replicates_a_volume(monkeypatch):
     monkeypatch.syspath_prepend(trees.FOLDER)
     story, chapters = map(importlib.import_module, ("story", "story_of_level_11"))

@@ -9,7 +9,7 @@ from tests.csi.world import needs_root, until
 from tests.releases import trees
 from tests.releases.site import running
 
-pytestmark = [pytest.mark.slow, needs_root, pytest.mark.xdist_group("way back")]
+pytestmark = [needs_root, pytest.mark.xdist_group("way back")]
 
 WRITABLE = {"RequestedCapabilities": [{"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}]}
 SERVICE = """

@@ -13,7 +13,6 @@ from volstore.client import Connection, SyncClient
 from volstore.core.fsm import Fsm
 
 
-@pytest.mark.slow
 def test_a_log_that_stopped_the_servers_opens_with_the_same_state_on_every_member(tmp_path):
     old = release("9c88811d")
     with agents(tmp_path, 3) as members:
@@ -45,7 +44,6 @@ def test_a_log_that_stopped_the_servers_opens_with_the_same_state_on_every_membe
     assert first[: len(written)] == written != []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("level", "files", "status"), [(11, 2**51, 200), (11, 2**52, 400), (12, 2**51, 400)])
 async def test_level_11_takes_what_its_release_took_and_a_given_size_is_the_way_out(monkeypatch, level, files, status):
     monkeypatch.syspath_prepend(trees.FOLDER)

@@ -12,7 +12,7 @@ from tests.waiting import eventually
 from volstore.linux.process.workload import Children
 from volstore.run import checks
 
-pytestmark = [needs_root, pytest.mark.slow]
+pytestmark = needs_root
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ import pytest
 from tests.csi.world import needs_root, until
 from tests.run.runs import pair, service  # noqa: F401  # fixtures
 
-pytestmark = [needs_root, pytest.mark.slow]
+pytestmark = needs_root
 # ruff: noqa: F811
 
 

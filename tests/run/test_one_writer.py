@@ -8,7 +8,7 @@ from tests.node.reconcile.helpers import container, told
 from tests.run.runs import Service, pair
 
 __all__ = ["pair"]
-pytestmark = [needs_root, pytest.mark.slow]
+pytestmark = needs_root
 
 
 @pytest.mark.parametrize("standby", ["waits", "comes later"])

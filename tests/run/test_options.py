@@ -28,7 +28,6 @@ def test_the_command_line_shows_whether_a_service_has_containers(command, on_sta
     assert Service.has_containers.fget(SimpleNamespace(command=shlex.split(command), on_start=on_start)) == expected
 
 
-@pytest.mark.slow
 def test_a_docker_without_compose_is_refused_at_once(tmp_path):
     (docker := tmp_path / "docker").write_text("#!/bin/sh\nexit 1\n")
     docker.chmod(0o755)

@@ -17,7 +17,7 @@ from volstore.linux.process import proc_stat
 from volstore.node import doctor
 from volstore.protocol.replica_notes import CLOSED, directory_of
 
-pytestmark = [needs_root, pytest.mark.slow]
+pytestmark = needs_root
 # ruff: noqa: F811
 
 WRITES = 'echo $$ > $0.child; echo starts >> $0; while :; do echo x > "$VOLSTORE_PATH/data"; sleep 0.05; done'

@@ -19,7 +19,7 @@ from tests.process.builds import release
 from tests.run.runs import pair, resumed_without_servers, service  # noqa: F401  # fixtures
 from volstore.node.holds.hold_users import process
 
-pytestmark = [needs_root, pytest.mark.slow]
+pytestmark = needs_root
 # ruff: noqa: F811
 
 QUICK = ("--health-interval=0.1s", "--health-retries=2", "--health-timeout=30s")

@@ -29,7 +29,6 @@ def left(tmp_path: Path) -> list[str]:
     return sorted(path.name for path in (tmp_path / "kept").iterdir())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("state_size", [10, 50, 10_000])
 @pytest.mark.parametrize("snapshot_every", [10, 70, 90, 150])
 def test_every_moment_is_kept_for_as_long_as_asked_for(tmp_path: Path, snapshot_every: int, state_size: int) -> None:

@@ -14,7 +14,7 @@ from tests.process.sites import a_site, left_on, node_body, remove, restart, sta
 from volstore.protocol.join_token import parse_join_token
 from volstore.setup.services import Processes, Service
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 PASSWORD = "a-password-that-must-not-lie-around"
 
 

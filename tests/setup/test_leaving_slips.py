@@ -14,7 +14,7 @@ from volstore.linux import syscalls
 from volstore.linux.mounts import mountinfo
 from volstore.setup.services import Processes
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 
 def test_backups_audit_logs_and_keys_among_a_servers_data_stay():

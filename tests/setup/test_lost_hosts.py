@@ -43,7 +43,6 @@ def older_site(tmp_path):
         yield site
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_servers_that_are_upgraded_at_once_restart_in_turn(older_site, monkeypatch):
     site, alone = older_site, threading.Lock()
@@ -75,7 +74,6 @@ def test_servers_that_are_upgraded_at_once_restart_in_turn(older_site, monkeypat
     assert [token for token in site.client().get("/v1/acl/tokens") if "restart" in token["Name"]] == []
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(600)
 @needs_root
 def test_the_name_of_another_node_is_refused_before_there_is_a_server(site):
@@ -87,7 +85,6 @@ def test_the_name_of_another_node_is_refused_before_there_is_a_server(site):
     assert [token for token in site.client().get("/v1/acl/tokens") if "taken" in token["Name"]] == []
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_a_server_that_has_lost_its_disk_joins_again_after_server_remove(site):
     site.kill("s2")
@@ -98,7 +95,6 @@ def test_a_server_that_has_lost_its_disk_joins_again_after_server_remove(site):
     assert "s2" in site.done("server", "members", on="s2")
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_beside_a_dead_server_no_other_restarts_and_one_command_retires_it(site, monkeypatch):
     monkeypatch.setattr(host_restart, "_SAFE_SECONDS", 0)

@@ -10,7 +10,7 @@ import pytest
 from tests.process.sites import a_site
 from tests.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(not shutil.which("curl"), reason="there is no curl")]
+pytestmark = pytest.mark.skipif(not shutil.which("curl"), reason="there is no curl")
 SERVERS = ("s1", "s2", "s3")
 VOLUME = "/v1/volume/csi/volume-id1"
 SAMPLE = {

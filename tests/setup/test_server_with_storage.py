@@ -22,7 +22,6 @@ def test_storage_that_cannot_work_is_refused_before_there_is_a_server():
         assert (code, "other hosts can't replicate" in said, list(site.folder.iterdir())) == (1, True, []), said
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(600)
 @needs_root
 def test_the_printed_line_adds_a_second_such_machine():

@@ -8,7 +8,7 @@ import pytest
 from tests.csi.world import needs_root
 from tests.process.sites import a_site
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("setup-storage"), needs_root]
+pytestmark = [pytest.mark.xdist_group("setup-storage"), needs_root]
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ from volstore.client import HttpError, SyncClient
 from volstore.protocol import refusals
 from volstore.setup import services
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 NODE = "/v1/node/00000001-1111-2222-3333-000000000001"
 
 

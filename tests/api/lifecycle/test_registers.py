@@ -38,7 +38,6 @@ async def test_a_driver_that_cannot_validate_causes_no_warning_and_a_silent_no_d
     assert "doesn't confirm" in (await agent.admin("PUT", "/v1/volume/csi/w", body("w", ExternalID="y")))[1]["Warnings"]
 
 
-@pytest.mark.slow
 async def test_a_register_does_not_wait_for_a_driver_that_hangs(agent):
     agent.open.clear()
     status, answer = await agent.admin("PUT", VOLUME, body(ExternalID="x"))

@@ -34,7 +34,6 @@ def taken(decoder: Decoder) -> list[Frame]:
     return found
 
 
-@pytest.mark.slow
 @given(st.lists(frames, max_size=5), st.data())
 def test_frames_come_back_whole_and_in_order_however_the_stream_is_cut(sent: list[Frame], data: st.DataObject) -> None:
     stream = b"".join(encode(frame, LIMITS) + KEEP_ALIVE * (number % 2) for number, frame in enumerate(sent))
@@ -67,7 +66,6 @@ def test_an_arbitrary_body_gives_a_frame_or_a_frame_error_and_nothing_else(body:
     assert isinstance(frame, list)
 
 
-@pytest.mark.slow
 @given(frames, st.data())
 def test_a_damaged_frame_gives_a_frame_or_a_frame_error_and_nothing_else(frame: Frame, data: st.DataObject) -> None:
     body = bytearray(encode(frame, LIMITS)[4:])

@@ -97,7 +97,6 @@ _interventions = st.lists(st.tuples(st.integers(0, 40), st.one_of(st.integers(0,
 """After which step, and what: restore the backup from after such a step, or set bounds."""
 
 
-@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(sequences, _interventions, st.sampled_from((None, Who(ANYBODY))))
 def test_no_index_or_time_gives_a_state_that_was_not(

@@ -127,7 +127,7 @@ def prepared() -> Machine:
 
 
 @pytest.mark.parametrize("many", [2, 8, 64])
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (1, 2, 3))])
+@pytest.mark.parametrize("seed", range(4))
 def test_every_byte_is_as_level_1_left_it(monkeypatch: pytest.MonkeyPatch, seed: int, many: int) -> None:
     for module in ("volstore.core.volumes.queries", "volstore.core.volumes.tables"):
         monkeypatch.setattr(f"{module}.MANY", many)

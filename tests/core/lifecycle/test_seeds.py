@@ -9,7 +9,6 @@ import pytest
 from tests.core.lifecycle.planted import FAULTS, PROTECTING
 from tests.core.lifecycle.simulation import World
 
-pytestmark = pytest.mark.slow
 _MUST_HAPPEN = ("volume", "copy", "snapshot", "late", "crash", "silent", "leaked", "pruned", "purged", "restored")
 _MUST_HAPPEN += ("reverted", "DeregisterVolume", "RestoreVolume", "EmptyBin", "CancelVolumeOperation")
 _MUST_HAPPEN += ("held at a restore", "at stake", "MakeRoom", "marked")

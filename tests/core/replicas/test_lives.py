@@ -25,13 +25,11 @@ def test_some_lives_keep_the_promises():
     assert run(range(4)).keys() >= {"ReportNewDisk", "ReplaceCopy", "take-over"}
 
 
-@pytest.mark.slow
 def test_many_lives_keep_the_promises_and_take_every_road():
     roads = {"ExpandVolume", "EmptyBin", "RestoreVolume", "ReplaceCopy", "UseCopy", "RestoreBackup", "RecallPair"}
     assert (+run(range(4, 60))).keys() >= roads | {"RemoveLostNode"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "name"), [(following, "_follow_demand"), (following, "_may_erase"), (epochs, "update_volumes")]
 )

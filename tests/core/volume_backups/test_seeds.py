@@ -8,7 +8,6 @@ from tests.core.volume_backups.shared_target import SharedTarget
 from tests.core.volume_backups.simulation import World
 from volstore.core.volume_backups import expiry, ownership, restoring, upkeep
 
-pytestmark = pytest.mark.slow
 _MUST_HAPPEN = ("backup", "backup-restore", "backup-check", "pruned", "restored", "MoveByCopy", "RevertToBackup")
 _MUST_HAPPEN += ("CreateFromBackup", "DeleteBackups", "RestoreVolume", "RevertToKept", "CancelVolumeOperation")
 

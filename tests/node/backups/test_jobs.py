@@ -20,8 +20,6 @@ from volstore.node.backups import process, program, target, top_directory
 from volstore.node.moments.access import Yielded
 from volstore.protocol.backup_jobs import Catalogue, Check, Found, Prune, Report, Save, Setup, Source
 
-pytestmark = pytest.mark.slow
-
 
 def files_of(folder):
     return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}

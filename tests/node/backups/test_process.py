@@ -100,7 +100,6 @@ async def test_a_cancelled_job_leaves_no_restic_even_if_it_ignores_sigterm(tmp_p
     until(lambda: not is_running(int((tmp_path / "pid").read_text())), "restic has ended")
 
 
-@pytest.mark.slow
 def test_restic_dies_with_its_node_agent(tmp_path):
     fake(tmp_path, f"echo $$ > {tmp_path}/new; mv {tmp_path}/new {tmp_path}/pid; exec sleep 100")
     code = (

@@ -19,7 +19,7 @@ from tests.node.backups.servers import REST_PORT, REST_SECRETS, S3_PORT, S3_SECR
 from volstore.node.backups import process, repository, restic, target
 from volstore.protocol.backup_jobs import Check, Prune, Report, Restore, Setup
 
-pytestmark = [pytest.mark.slow, needs_root]
+pytestmark = needs_root
 LOOPBACK = "127.0.0.1"
 
 

@@ -19,8 +19,6 @@ from volstore.node.backups.restic import FAILED, Output, ResticFailed
 from volstore.node.moments import surveys
 from volstore.protocol.backup_jobs import UNRESTORED_LIST, Catalogue, Restore
 
-pytestmark = pytest.mark.slow
-
 
 def files_in(folder):
     return {path for path in folder.rglob("*") if path.is_file()}

@@ -217,7 +217,6 @@ def test_a_command_says_what_it_waits_for_while_a_server_is_silent(tmp_path):
     assert (said.startswith("waits: "), "answered yet" in said, waiting.returncode) == (True, True, 0)
 
 
-@pytest.mark.slow
 def test_a_mount_that_still_waits_at_a_shutdown_leaves_no_volume_behind(fleet):
     first, second = node(fleet), node(fleet, "h2")
     fleet.volume()

@@ -53,7 +53,6 @@ def test_a_container_is_looked_for_until_it_runs_and_then_no_more(
 
 
 @needs_root
-@pytest.mark.slow
 def test_the_servers_learn_who_comes_and_goes(fleet):
     host = one_host(fleet)
     first, second = host.user / "first", host.user / "second"

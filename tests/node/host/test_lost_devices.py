@@ -15,7 +15,7 @@ from tests.node.reconcile.helpers import running
 from volstore.linux.mounts import mountinfo, namespaces
 from volstore.node.host import lost_devices
 
-pytestmark = [needs_root, pytest.mark.slow]
+pytestmark = needs_root
 
 
 def is_blocked(path: Path) -> bool:

@@ -11,7 +11,7 @@ from tests.linux import threaded
 from tests.node.reconcile.helpers import done, mounted, release, running, told
 from volstore.linux import syscalls
 
-pytestmark = [needs_root, pytest.mark.slow]
+pytestmark = needs_root
 
 
 @pytest.mark.parametrize("way", threaded.WAYS)

@@ -10,7 +10,7 @@ from tests.csi.small_storage import DirHost, advised, done, file_system, storage
 from tests.csi.world import PLUGIN, needs_root, until
 from volstore.client import Connection, SyncClient
 
-pytestmark = [needs_root, pytest.mark.slow, pytest.mark.timeout(400)]
+pytestmark = [needs_root, pytest.mark.timeout(400)]
 MIB = 1 << 20
 PATIENCE = 120
 

@@ -66,7 +66,6 @@ def reader(volume, one_pass, pauses, *cgroups):
     return lambda pause_seconds=0: read_live(str(volume), one_pass, pause_seconds, pauses, find_writers)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("mode", bank.MODES)
 async def test_a_busy_database_is_marked_without_a_pause_and_sound_with_one(volume, service, pauses, tmp_path, mode):
     repository = Repository(tmp_path)
@@ -86,7 +85,6 @@ async def test_a_busy_database_is_marked_without_a_pause_and_sound_with_one(volu
         database.wait()
 
 
-@pytest.mark.slow
 async def test_the_next_pass_reads_a_mapped_file_whose_last_write_set_no_timestamp(volume, pauses, tmp_path):
     repository, file = Repository(tmp_path), volume / "mapped"
     (volume / "quiet").write_text("quiet")

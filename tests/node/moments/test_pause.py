@@ -120,7 +120,6 @@ async def test_a_service_that_is_killed_during_the_pause_is_no_error(service, pa
     assert paused.trouble == ""
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["kill", "kill the unit", "stop", "freeze the unit"])
 def test_the_pause_ends_without_the_node_agent(service, pauses, node_id, tmp_path, fault):
     process, inner, unit = service.start("cat", below="inner"), service.cgroup / "inner", service.cgroup / "agent"

@@ -9,7 +9,7 @@ import pytest
 from tests.csi.world import World, attachment, claim, needs_root, until
 from volstore.linux import syscalls
 
-pytestmark = [needs_root, pytest.mark.slow]
+pytestmark = needs_root
 
 
 def test_a_volume_leaves_a_host_whose_disk_is_full(world: World) -> None:

@@ -38,7 +38,7 @@ from volstore.node.settings import PluginSettings
 from volstore.protocol.replica_notes import CLOSED
 from volstore.protocol.work import Work
 
-pytestmark = [needs_root, pytest.mark.slow]
+pytestmark = needs_root
 
 LOCKS_ITS_MEMORY = """
 import ctypes, mmap, os, sys, threading, time

@@ -48,7 +48,6 @@ def running_bank(file, mode, pause):
     assert service.returncode == 0
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("mode", bank.MODES)
 @pytest.mark.parametrize("kind", KINDS)
 async def test_each_copy_of_a_running_database_is_sound_or_marked(tmp_path, record_property, kind, mode):
@@ -105,7 +104,6 @@ async def test_a_write_to_a_mapped_page_that_is_dirty_already_is_noticed(tmp_pat
             assert (await folder.snapshot())[1]
 
 
-@pytest.mark.slow
 async def test_a_write_is_noticed_although_timestamps_have_whole_seconds(tmp_path, monkeypatch):
     with file_system(tmp_path, "ext4", "-I", "128") as point:
         folder = Folder(point)
@@ -158,7 +156,6 @@ async def test_the_tries_are_bounded_and_the_mark_stays_with_the_copy(tmp_path, 
     assert (await again.restore("s"))[1]
 
 
-@pytest.mark.slow
 async def test_files_that_come_and_go_fail_no_copy(tmp_path, monkeypatch):
     folder, stop = Folder(tmp_path), threading.Event()
     for number in range(500):

@@ -26,7 +26,6 @@ def write(file, size):
     file.write_bytes(b"x" * int(size))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 async def test_full_storage_is_freed_by_deletes(tmp_path, kind):
     with file_system(tmp_path, kind) as point:
@@ -63,7 +62,6 @@ async def test_a_delete_works_if_not_even_the_new_name_fits(tmp_path):
         assert [name for name in folder.names() if not name.isdecimal()] == ["service"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 async def test_a_delete_removes_whatever_a_service_can_make(tmp_path, kind):
     with file_system(tmp_path, kind) as point:
@@ -142,7 +140,6 @@ def slow_cp(monkeypatch, pid_file):
     monkeypatch.setattr(room.Room, "check", noted_check)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 async def test_a_copy_that_outgrows_its_estimate_stops_before_the_storage_is_full(tmp_path, monkeypatch, kind):
     with file_system(tmp_path, kind) as point:
@@ -173,7 +170,6 @@ async def test_a_cancelled_copy_stops_and_its_clean_up_copies_nothing(tmp_path, 
     assert await getattr(folder, kind)(**FIND) == made
 
 
-@pytest.mark.slow
 async def test_the_copy_of_a_killed_plugin_stops_and_is_removed_by_the_clean_up(tmp_path):
     (tmp_path / "root").mkdir()
     folder, pid = Folder(tmp_path / "root"), tmp_path / "pid"

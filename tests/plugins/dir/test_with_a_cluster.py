@@ -13,7 +13,7 @@ from tests.csi.world import PLUGIN, needs_root, until
 from tests.plugins.dir.small import MIB, file_system, free
 from volstore.linux.process.proc_stat import life_of
 
-pytestmark = [needs_root, pytest.mark.slow]
+pytestmark = needs_root
 PATIENCE = 120
 
 

@@ -22,7 +22,6 @@ asyncio.run(main(pathlib.Path(sys.argv[1])))
 """
 
 
-@pytest.mark.slow
 async def test_a_program_keeps_the_lock_and_finishes_after_its_plugin_is_killed(tmp_path):
     os.mkfifo(tmp_path / "go")
     plugin = await asyncio.create_subprocess_exec(sys.executable, "-c", PLUGIN, tmp_path)

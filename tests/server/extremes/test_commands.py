@@ -24,7 +24,7 @@ from volstore.core.usage.board import Usage
 from volstore.core.usage.commands import ReportConditions
 from volstore.core.usage.storage_board import Contents, Limit, Report
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("extremes")]
+pytestmark = pytest.mark.xdist_group("extremes")
 SEED = int(os.environ.get("FUZZ", "0"))
 
 

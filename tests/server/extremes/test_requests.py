@@ -32,7 +32,6 @@ def with_number(schema, body, number):
             yield [*items[:at], new, *items[at + 1 :]]
 
 
-@pytest.mark.slow
 async def test_no_number_in_any_body_fails_a_request_or_a_later_read(api):
     await api.do("PUT", "/v1/node/v", json={"ManagesVolumes": True, **BODIES["reportNode"]})
     await api.register("v")

@@ -9,8 +9,6 @@ from tests.simulation.failover.owners import OwnersWorld
 from tests.simulation.failover.rules import Broken
 from volstore.core.standbys import owner, states
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("seed", [0, *nightly([1, 2])])
 def test_all_rules_hold(seed):

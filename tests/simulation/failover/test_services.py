@@ -12,8 +12,6 @@ from tests.simulation.failover.services import SickWorld
 from volstore.core.standbys import services, sickness
 from volstore.node.frontends import service_reports
 
-pytestmark = pytest.mark.slow
-
 BREACHES = {
     "no standby needs to reach the storage": (sickness, "witness", lambda state, service: True),
     "a holder gets no time to recover": (service_reports, "RECOVERY_SECONDS", 0.1),

@@ -121,7 +121,6 @@ def run(seeds):
             owner.step()
 
 
-@pytest.mark.slow
 def test_all_rules_hold():
     run(range(15))
 

@@ -12,8 +12,6 @@ from volstore.node.replicas import steps
 from volstore.node.replicas.steps import Do
 from volstore.protocol.replicas import WENT_BACK
 
-pytestmark = pytest.mark.slow
-
 
 def test_the_promises_hold():
     events = search(ModelWithImages(), 2).events

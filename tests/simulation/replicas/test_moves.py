@@ -10,8 +10,6 @@ from volstore.core.replicas import replacing
 from volstore.node.replicas import steps
 from volstore.protocol.replicas import CURRENT
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("deed", [f"b {REPLACED}", f"a {NEW_ADDRESS}", f"a {SHUTS_DOWN}"])
 def test_the_promises_hold(deed):

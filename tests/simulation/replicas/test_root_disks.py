@@ -8,8 +8,6 @@ from tests.simulation.replicas.root_disks import DIES, FENCED, PANICS, ModelWith
 from tests.simulation.replicas.search import Counterexample, search
 from volstore.core.replicas import demand
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("fault", [f"a {DIES}", f"b {DIES}", *nightly([f"a {FENCED}"])])
 def test_the_promises_hold(fault):

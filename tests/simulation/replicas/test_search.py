@@ -10,8 +10,6 @@ from volstore.core.replicas.requests import RULES
 from volstore.node.replicas.steps import Do
 from volstore.protocol.replicas import FORMATTED, WENT_BACK
 
-pytestmark = pytest.mark.slow
-
 FAULTS = 2
 
 
