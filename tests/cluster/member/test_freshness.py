@@ -64,3 +64,24 @@ def test_rounds_of_another_leadership_prove_nothing() -> None:
     fresh.seen(7, commit_index=5, applied=5, same_term=True)
     assert not fresh.known
     assert fresh.age(4.0) == 4.0
+
+
+def test_the_awaited_index_is_forgotten_with_its_leader() -> None:
+    fresh = Freshness(0.0, heartbeat=0.1)
+    fresh.heard(1.0, commit_index=9, applied=5, same_term=True)
+    assert [fresh.waits_for(index) for index in (8, 9, 10)] == [False, True, True]
+    fresh.leader_changed()
+    assert not fresh.waits_for(9)
+    fresh.applied(9, same_term=True)
+    assert not fresh.known
+
+
+def test_a_later_message_replaces_the_awaited_index_only_with_an_entry_of_the_leaders_term() -> None:
+    fresh = Freshness(0.0, heartbeat=0.1)
+    fresh.heard(1.0, commit_index=5, applied=5, same_term=False)
+    fresh.heard(2.0, commit_index=5, applied=5, same_term=False)
+    fresh.applied(6, same_term=True)
+    assert fresh.age(3.0) == 2.0
+    fresh.heard(3.0, commit_index=7, applied=6, same_term=True)
+    fresh.applied(7, same_term=True)
+    assert fresh.age(3.0) == 0.0
