@@ -149,6 +149,10 @@ class ModelAgent:
         self._lines.put_nowait(self._line)
         self._host.wait()
 
+    def restart(self):
+        self._lines.put_nowait(None)
+        self._host.wait(0.25)
+
     def take(self, kind="moved"):
         """Ask for the volumes back. The kind "revoked" means that another host may have them already."""
         self._taken = {"Kind": kind, "Text": kind, "Done": kind}
@@ -169,7 +173,9 @@ class ModelAgent:
         if what in self.refusing:
             raise control_socket.Refused("refused")
         while what == "standby":
-            yield await self._lines.get()
+            if (line := await self._lines.get()) is None:
+                raise ConnectionResetError
+            yield line
         if what in ("hold", "end-hold"):
             self._host.deeds.append(f"{'mount' if what == 'hold' else 'release'} {request['Volume']}")
             self._taken = None

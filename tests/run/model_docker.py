@@ -60,7 +60,7 @@ class ModelContainer:
         self.is_frozen = False
 
     def terminate(self):
-        self.end("terminate")
+        self._host.loop.call_later(self.stop_seconds, self.end, "terminate")
 
     def kill(self):
         self.end("kill")
@@ -118,7 +118,8 @@ class ModelDocker:
 
     async def answer(self, words, seconds):
         await asyncio.sleep(seconds if self.hangs else 0)
-        if self.hangs or self.daemon is None or words[0] in self.failing:
+        self.daemon = self.daemon or (2, 2)  # Any request starts a Docker that was stopped.
+        if self.hangs or words[0] in self.failing:
             raise OSError("no answer")
         named = [self._containers[word] for word in words if word in self._containers]
         match words:

@@ -195,3 +195,18 @@ def test_a_fenced_run_does_not_wait_for_its_storage(host):
     host.start(storage_seconds=60)
     host.agent.tell(**FENCED)
     assert host.has_released
+
+
+def test_a_long_wait_in_the_queue_is_no_standstill(host):
+    host.start(told={"Kind": "queued"})
+    host.wait(6)
+    host.agent.tell(Kind="turn")
+    assert host.starts == 1
+
+
+def test_a_health_check_that_a_standstill_has_cut_off_does_not_count(host):
+    host.exits["check"] = None
+    host.start(**HEALTH)
+    host.wait(1)
+    host.stand_still()
+    assert (host.named("check")[0].lives, host.agent.standing["IsFailing"]) == (False, False)

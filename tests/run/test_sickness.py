@@ -114,6 +114,17 @@ def test_a_host_is_stuck_while_dead_storage_keeps_the_volume_from_leaving(host, 
     assert host.agent.events == [AILING, STUCK, RECOVERED]
 
 
+def test_a_run_on_a_sick_host_stays_to_report_that_and_piles_up_no_writes(host):
+    host.storage["db"], host.agent.silent = HANGS, {"end-hold"}
+    host.start(storage_seconds=1)
+    host.named("write")[0].is_unkillable = True
+    host.command.end(1)
+    host.wait(5)
+    assert (host.agent.events, host.run.done(), len(host.named("write"))) == ([AILING, STUCK], False, 1)
+    host.agent.answer("end-hold")
+    assert host.run.result() == 1
+
+
 def test_a_write_to_the_bare_directory_is_no_recovery(host):
     host.storage["db"], host.agent.silent = errno.EIO, {"end-hold"}
     host.start(storage_seconds=2)

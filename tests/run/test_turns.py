@@ -153,6 +153,68 @@ def test_an_interrupt_ends_a_maintenance_whose_command_has_ended(host):
     assert (host.has_released, host.run.result()) == (True, 0)
 
 
+def test_a_reload_does_not_hide_a_later_crash(host):
+    host.start()
+    host.signal(signal.SIGHUP)
+    host.command.end(1)
+    host.wait()
+    assert host.turn_over("Event") == (FAILED,)
+
+
+def test_a_signal_ends_a_mount_that_hangs(host):
+    host.agent.silent = {"hold"}
+    host.start()
+    host.signal()
+    assert (host.deeds, host.run.result()) == (["release db"], 0)
+
+
+def test_a_mount_that_is_refused_because_the_turn_has_passed_on_is_no_failure(host):
+    host.agent.refusing = {"hold"}
+    host.start()
+    host.agent.tell(Kind="queued")
+    assert (host.turn_over("Event"), host.run.done()) == (("",), False)
+
+
+def test_a_run_that_gets_no_place_in_the_queue_fails(host):
+    host.agent.refusing = {"standby"}
+    host.start()
+    assert (type(host.run.exception()), host.deeds) == (Failed, [])
+
+
+def test_the_service_outlasts_its_node_agent_and_tells_the_next_one_whether_it_is_in_its_turn(host):
+    host.start("docker run pg")
+    host.agent.restart()
+    assert host.after("start command") == []
+    host.agent.take()
+    host.agent.restart()
+    joins = host.agent.asked("standby")
+    assert [(each["Turn"], each["InTurn"]) for each in joins] == [(0, False), (0, True), (1, False)]
+    assert all(each["HasContainers"] and each["NamesEngine"] for each in joins)
+
+
+def test_the_release_waits_for_the_node_agent_to_hear_how_the_turn_has_ended_but_not_for_ever(host):
+    host.agent.silent = {"turn-over"}
+    host.start()
+    host.signal()
+    assert not host.has_released
+    host.wait(4)
+    assert host.has_released
+
+
+@pytest.mark.parametrize("is_moved", [True, False])
+def test_a_volume_that_can_not_leave_is_served_here_again_by_this_run_or_the_next(host, is_moved):
+    host.agent.silent = {"end-hold"}
+    host.start()
+    if is_moved:
+        host.agent.take()
+    else:
+        host.command.end(1)
+    host.wait(1.5)
+    assert (host.starts, host.run.done()) == (1, False)
+    host.agent.tell(Turn=1, InPlace=True)
+    assert (host.starts, host.run.done()) == ((2, False) if is_moved else (1, True))
+
+
 def test_a_release_that_is_refused_is_tried_again(host):
     host.start()
     host.agent.refusing = {"end-hold"}

@@ -2,8 +2,9 @@
 
 import pytest
 
-from tests.run.model import HOOKS
+from tests.run.model import HOOKS, TWO_VOLUMES
 from tests.run.model_docker import BY_LINK, BY_NAME, BY_PATH, COMPOSE, OF_PROJECT, READ_ONLY, id_of
+from volstore.linux.engines.compose import ONE_OFF_LABEL
 from volstore.protocol.service_events import ENDED, FAILED
 from volstore.protocol.service_states import MAINTENANCE, RUNNING
 
@@ -23,6 +24,7 @@ WRITERS = {
     "that image under another name": (RUN, {"Images": {"old": id_of("copy")}}, BY_NAME, "copy", True),
     "a script with an unknown image": ("sh -c 'docker run $IMAGE'", {}, BY_NAME, "backup", True),
     "a script with a known image": ("sh -c 'docker run pg'", {}, BY_NAME, "backup", False),
+    "the image of a script": ("sh -c 'docker run pg'", {}, BY_NAME, "pg", True),
     "beside a job": (RUN_BY_NAME, {"IsService": False}, BY_NAME, "pg", False),
 }
 
@@ -43,7 +45,7 @@ def test_a_container_that_may_be_a_second_writer_is_stopped_for_good(host, comma
 def test_a_writer_that_docker_would_start_again_is_disarmed(host, kind, mount, image, is_disarmed):
     old = host.docker.run("old", mount, image=image, policy="always")
     old.status = "restarting"
-    host.start(RUN, {"Kind": kind})
+    host.start(RUN, {"Kind": kind}, **TWO_VOLUMES)
     assert (old.policy, old.status) == (("no", "exited") if is_disarmed else ("always", "restarting"))
 
 
@@ -57,11 +59,65 @@ def test_nothing_starts_while_a_writer_can_not_be_ruled_out(host, failing):
     assert (host.processes, host.turn_over("Event"), old.lives) == ([], (FAILED,), failing == "kill")
 
 
-def test_a_writer_is_stopped_without_its_engine_too(host):
-    host.docker.run("old", BY_PATH)
+@pytest.mark.parametrize(("seconds", "end"), [(0.5, "terminate old"), (60, "kill old")])
+def test_a_writer_is_stopped_without_its_engine_too(host, seconds, end):
+    host.replace(GRACE_SECONDS=1)
+    host.docker.run("old", BY_PATH).stop_seconds = seconds
     host.docker.daemon = None
     host.start()
-    assert host.after("mount db") == ["terminate old", "start command"]
+    host.wait(1.25)
+    assert (host.after("mount db"), host.docker.daemon) == ([end, "start command"], None)
+
+
+def test_a_docker_that_the_command_would_wake_is_woken_and_disarmed_first(host):
+    old = host.docker.run("old", BY_PATH, policy="always")
+    old.status, host.docker.daemon = "exited", None
+    host.start(RUN)
+    assert (old.policy, host.starts) == ("no", 1)
+
+
+@pytest.mark.parametrize(("engine", "address"), [("podman", ""), ("docker", "unix:///nonexistent")])
+def test_the_commands_engine_must_answer_although_no_daemon_runs_here(host, monkeypatch, engine, address):
+    if address:
+        monkeypatch.setenv("DOCKER_HOST", address)
+    host.replace(_SOCKET="/nonexistent")
+    host.programs, host.docker.daemon, host.docker.failing = {engine}, None, {"ps"}
+    host.start(f"{engine} run pg")
+    assert host.starts == 0
+
+
+@pytest.mark.parametrize(
+    ("command", "told", "labels", "policy"),
+    [
+        (COMPOSE, {}, OF_PROJECT, "always"),
+        ("sh -c 'docker compose up'", {}, OF_PROJECT, "always"),
+        ("sh -c 'docker compose up'", {}, {}, "no"),
+        (COMPOSE, {}, OF_PROJECT | {ONE_OFF_LABEL: "True"}, "no"),
+        (COMPOSE, {}, {ONE_OFF_LABEL: "False"}, "no"),
+        (RUN, {}, OF_PROJECT, "no"),
+        (RUN, {"IsService": False}, {}, "always"),
+    ],
+)
+def test_a_stopped_writer_keeps_its_policy_only_in_the_project_or_beside_a_job(host, command, told, labels, policy):
+    host.agent.silent = {"hold"}
+    host.start(command, told)
+    old = host.docker.run("old", BY_PATH, labels=labels, policy="always")
+    host.agent.answer("hold")
+    assert (host.after("mount db"), old.policy) == (["stop old", "start command"], policy)
+
+
+def test_an_image_that_the_hook_starts_is_no_companion(host):
+    old = host.docker.run("old", BY_NAME, image="migration")
+    host.start(RUN, on_start="docker run migration")
+    assert not old.lives
+
+
+def test_a_monitor_that_sees_the_volume_without_having_been_given_it_is_spared(host):
+    monitor = host.docker.run("monitor", BY_NAME)
+    described = monitor.inspected() | {"Mounts": [{"Source": "/", "Destination": "/host", "RW": True}]}
+    monitor.inspected = lambda: described
+    host.start(RUN)
+    assert (monitor.lives, host.starts) == (True, 1)
 
 
 def test_a_writer_that_appears_while_another_is_stopped_is_found_too(host):
@@ -245,7 +301,7 @@ def test_a_job_stops_only_the_container_that_it_has_started(host, by_script):
     earlier = host.docker.run("earlier", BY_NAME)
     host.wait()
     host.start("mydb" if by_script else RUN_BY_NAME, {"IsService": False})
-    host.clients = {tuple(RUN_BY_NAME.split())}
+    host.clients = {tuple(RUN_BY_NAME.split())} if by_script else set()
     other = host.docker.run("other", BY_NAME, image="backup")
     own, later = host.docker.run("own", BY_NAME), host.docker.run("later", BY_NAME)
     host.wait(1)
@@ -281,6 +337,7 @@ def test_a_container_outlasts_a_failed_client_only_if_docker_has_restarted(host,
     container = host.docker.run("pg", BY_PATH)
     host.wait(0.5)
     host.command.end(status)
+    host.wait(0.5)
     host.docker.daemon = (2, 2) if restarts else host.docker.daemon
     host.wait(2.5)
     assert (container.lives, host.has_released) == (goes_on, not goes_on)
@@ -387,4 +444,34 @@ def test_a_turn_waits_for_a_container_that_its_owner_may_be_restarting(host, com
     container.end()
     host.command.end(status)
     host.wait(1)
+    assert host.has_released is not goes_on
+
+
+def test_a_detached_project_lives_by_its_members_and_while_its_owner_replaces_them(host):
+    host.replace(RESTART_SECONDS=0.5)
+    host.start(COMPOSE)
+    old = host.docker.run("old", BY_PATH, labels=OF_PROJECT)
+    host.docker.run("helper", BY_PATH)
+    host.wait(1)
+    host.command.end(0)
+    host.wait(1)
+    old.end()
+    host.owner_runs_compose = True
+    host.wait(1.75)
+    new, host.owner_runs_compose = host.docker.run("new", BY_PATH, labels=OF_PROJECT), False
+    host.wait(1)
+    assert not host.has_released
+    new.end()
+    host.wait(1)
+    assert (host.has_released, host.docker.every()) == (True, [])
+
+
+@pytest.mark.parametrize(("command", "goes_on"), [(RUN, True), ("mydb", False)])
+def test_an_old_container_keeps_alive_only_a_service_that_is_known_to_start_containers(host, command, goes_on):
+    host.replace(FRESH_SECONDS=0.5)
+    host.start(command)
+    host.docker.run("pg", BY_PATH)
+    host.wait(1)
+    host.command.end(0)
+    host.wait(2.25)
     assert host.has_released is not goes_on
