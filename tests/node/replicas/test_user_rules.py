@@ -1,16 +1,18 @@
 """Who counts as a user of a disk that must be given up. test_users.py has real processes and mounts."""
 
+import contextlib
 import errno
 import os
 import signal
 import stat
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 
 from volstore.linux.devices.kernel_users import Device
+from volstore.linux.mounts.mountinfo import Mount, MountTable
 from volstore.linux.process.open_files import OpenFile, OpenFiles, User
 from volstore.linux.syscalls import FileFacts
 from volstore.node.replicas import users
@@ -154,3 +156,39 @@ async def test_an_unmount_fails_while_a_namespace_with_the_disk_eludes_it(host, 
     assert (host.deeds, [call.args[1] for call in unmount.call_args_list]) == (["abandon db"], [None, having, having])
     with pytest.raises(ProcessLookupError):
         await host.unmount(DEVICE, "db")
+
+
+def mount_of(device, point, id, parent=1):
+    return Mount(device, "/", point, frozenset(), "ext4", False, id=id, parent=parent)
+
+
+@pytest.mark.parametrize("failure", ["", "another mount covers it", "refused"])
+async def test_an_unmount_removes_all_that_it_can_of_this_disk_and_never_hides_a_rest(host, monkeypatch, failure):
+    def unmount(point, *, detach):
+        assert detach
+        if (point, failure) == ("/base/db", "refused"):
+            raise OSError(errno.EPERM, failure)
+        mounts.remove(MountTable(mounts).holding(point))
+
+    others = [mount_of("8:1", "/", 1, 0), *[mount_of("8:2", "/base/db", 4, 2)] * ("covers" in failure)]
+    first = mount_of(DISK.number, "/base/db", 2)
+    mounts, in_container = [], [*others, first, mount_of(DISK.number, "/mnt/db", 3)]
+    host.namespaces = [SimpleNamespace(mounts=lambda: in_container, enter=lambda: mounts.extend(in_container))]
+    monkeypatch.setattr(users, "os", MagicMock())
+    monkeypatch.setattr(users, "syscalls", SimpleNamespace(unmount=unmount))
+    monkeypatch.setattr(users, "mountinfo", SimpleNamespace(parse=lambda text: MountTable(mounts)))
+    monkeypatch.setattr(users, "in_child", AsyncMock(side_effect=lambda work, **how: work()))
+    with pytest.raises(OSError, match=failure) if failure else contextlib.nullcontext():
+        await host.unmount(DEVICE, "db")
+    assert mounts == ([*others, first] if failure else others)
+
+
+async def test_a_disk_counts_as_mounted_only_by_a_mount_with_its_own_number(host, monkeypatch, tmp_path):
+    monkeypatch.setattr(users, "Path", lambda *parts: tmp_path / parts[-1])
+    mounts = [mount_of("8:1", "/", 1, 0)]
+    finder = DeviceUsers(SimpleNamespace(table=lambda: mounts, paths=host.paths, plugins=SimpleNamespace(all=list)))
+    assert await finder.look(DEVICE) == Use()
+    (tmp_path / "dev").write_text(f"{DISK.number}\n")
+    assert await finder.look(DEVICE) == Use()
+    mounts.append(mount_of(DISK.number, "/mnt/db", 2))
+    assert await finder.look(DEVICE) == NOBODY
