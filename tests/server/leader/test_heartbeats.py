@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -164,7 +166,36 @@ def test_a_node_is_found_silent_just_when_its_last_deadline_has_passed(events: l
         assert len(watched.beats) == len(deadlines)
 
 
+def steps_to_find(due: int, among: int) -> int:
+    """Count the interpreter's steps in a second of searches, in which `due` nodes time out and `among` others don't."""
+    watched, steps = Watched(), 0
+    for number in range(among):
+        watched.beats.hear(f"node-{number}", 10_000)
+    for number in range(due):
+        watched.beats.postpone(f"silent-{number}", 0.5)
+
+    def count(frame, event, argument):
+        nonlocal steps
+        # The garbage collector may run the finalizers of other code at any moment.
+        steps += frame.f_globals.get("__name__") == Heartbeats.__module__
+        return count
+
+    earlier = sys.gettrace()
+    sys.settrace(count)
+    try:
+        assert len(watched.silent_within(1.0)) == due
+    finally:
+        sys.settrace(earlier)
+    return steps
+
+
 def test_looking_for_the_silent_among_many_costs_what_is_due() -> None:
+    assert steps_to_find(10, among=500) == steps_to_find(10, among=5)
+    ten, twenty, thirty = (steps_to_find(due, among=5) for due in (10, 20, 30))
+    assert thirty - twenty == twenty - ten > 0
+
+
+def test_many_silent_nodes_are_all_found_and_leave_no_timer_behind() -> None:
     watched = Watched(count=10_000)
     for number in range(10_000):
         watched.beats.hear(f"node-{number}", 10_000)
