@@ -47,12 +47,16 @@ def broken(page: Path) -> Iterator[str]:
             yield link
 
 
-def missing_sources(text: str, files: list[str]) -> list[str]:
-    """What `text` names and `files` lack: paths from the root, ends of paths such as `fsm.py`, and modules to run."""
-    paths = {*files, *(str(folder) for file in files for folder in Path(file).parents)}
+def with_folders(files: list[str]) -> set[str]:
+    return {*files, *(str(folder) for file in files for folder in Path(file).parents)}
+
+
+def missing_sources(text: str, paths: set[str]) -> list[str]:
+    """What `text` names and `paths` lack: paths from the root, ends of paths such as `fsm.py`, and modules to run."""
+    lines = "/" + "\n/".join(paths) + "\n"
     return [
         *(path for path in _FROM_THE_ROOT.findall(text) if path.rstrip("/") not in paths),
-        *(end for end in _SHORT.findall(text) if not any(f"/{file}".endswith(f"/{end}") for file in files)),
+        *(end for end in _SHORT.findall(text) if f"/{end}\n" not in lines),
         *(name for name in _MODULE.findall(text) if not paths & {name.replace(".", "/") + end for end in ("", ".py")}),
     ]
 
@@ -67,13 +71,14 @@ def test_every_named_source_exists():
     files = tracked()
     pages = {name: (ROOT / name).read_text(encoding="utf-8") for name in files if name.endswith(".md")}
     assert "CONTRIBUTING.md" in pages
-    assert [(name, path) for name, text in pages.items() for path in missing_sources(text, files)] == []
+    paths = with_folders(files)
+    assert [(name, path) for name, text in pages.items() for path in missing_sources(text, paths)] == []
 
 
 def test_a_missing_source_is_found():
     good = "`tests/a/`, tests/a/one.py. `a/one.py` `one.py` /etc/volstore/x python -m tests.a python -m tests.a.one"
     bad = "`tests/b/` `ne.py` python -m tests.a.two"
-    assert missing_sources(f"{good} {bad}", ["tests/a/one.py"]) == ["tests/b/", "ne.py", "tests.a.two"]
+    assert missing_sources(f"{good} {bad}", with_folders(["tests/a/one.py"])) == ["tests/b/", "ne.py", "tests.a.two"]
 
 
 def test_a_missing_file_or_heading_is_found(tmp_path):
