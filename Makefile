@@ -1,5 +1,5 @@
 # Two commands: `make run` and `make test`. Both set up .venv first: the one with what the program needs,
-# the other also with the tools of the tests.
+# the other also with what the quick tests need. `make setup` adds the tools of all other checks.
 # The system's Python is the default if it is fit: distributions build it with optimizations, and pyenv doesn't.
 PYTHON ?= $(shell /usr/bin/python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null \
 	&& echo /usr/bin/python3 || echo python3)
@@ -20,19 +20,24 @@ endif
 
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready
-RUNS := $(or $(wildcard $(READY)),$(VENV)/.runs)
+QUICK := $(or $(wildcard $(READY)),$(VENV)/.quick)
+RUNS := $(or $(wildcard $(QUICK)),$(VENV)/.runs)
 
-.PHONY: setup install run cluster drill test test-slow test-hosts test-machines year check lowest simulate nightly bench lint lint-ui docs lock pin-base image clean dist deb zipapp try-deb try-guide audit
+.PHONY: setup install run cluster drill test test-slow measure test-hosts test-machines year check lowest simulate nightly bench lint lint-ui docs lock pin-base image clean dist deb zipapp try-deb try-guide audit
 
 setup: $(READY)
 
 ifdef FETCHED
-$(READY): | $(filter $(FETCHED)/%,$(PYTHON))
+$(READY) $(VENV)/.quick: | $(filter $(FETCHED)/%,$(PYTHON))
 $(FETCHED)/bin/python:
 	@command -v micromamba >/dev/null || { echo "Debian $(LAB_DEBIAN) has Python $(LAB_PYTHON). Install micromamba," \
 		"or name such a Python: make PYTHON=python$(LAB_PYTHON) ..." >&2; exit 1; }
 	micromamba create -y -q -p $(FETCHED) -c conda-forge python=$(LAB_PYTHON)
 endif
+
+# pip prints only its errors. The locks decide every version, so its warnings are nothing that a user could act on.
+# Without --use-pep517, Debian 12's pip would build pysyncobj in a deprecated way.
+PIP_INSTALL := -m pip install --quiet --quiet --disable-pip-version-check --use-pep517
 
 # $(call install,LOCK): the libraries in LOCK, and this program as it is in the clone.
 # "compat" is a line in a .pth file. The default, a finder in Python, doubles the start of every process here.
@@ -41,9 +46,9 @@ define install
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "volstore needs Python 3.11 or newer; this is " + sys.version.split()[0] + ". Say which one to use: make PYTHON=python3.11 ...")'
 	@$(PYTHON) -c 'import ensurepip' 2>/dev/null || { echo "This Python has no venv module; on Debian: apt-get install python3-venv" >&2; exit 1; }
 	$(PYTHON) -m venv $(2) $(VENV)
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --require-hashes -r $(1)
+	$(BIN)/python $(PIP_INSTALL) --require-hashes -r $(1)
 	PYTHONWARNINGS='ignore:Compat editable installs' \
-		$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation \
+		$(BIN)/python $(PIP_INSTALL) --no-deps --no-build-isolation \
 		--config-settings editable_mode=compat --editable .
 	@touch $@
 endef
@@ -55,8 +60,12 @@ $(VENV)/.runs: deploy/local/run.lock pyproject.toml
 	$(call install,deploy/local/run.lock,--clear)
 
 # What `make run` has installed stays, as its server may be running.
+$(VENV)/.quick: tests/quick.lock pyproject.toml
+	@echo "Installing the libraries of the program and of the quick tests into $(VENV), once."
+	$(call install,tests/quick.lock,$(if $(wildcard $@),--clear))
+
 $(READY): requirements.lock pyproject.toml
-	@echo "Installing the libraries and the tools of the tests into $(VENV); this takes about a minute, once."
+	@echo "Installing the libraries and the tools of all checks into $(VENV), once."
 	$(call install,requirements.lock,$(if $(wildcard $(READY)),--clear))
 
 run: $(RUNS)
@@ -71,13 +80,18 @@ drill: $(RUNS)
 	@$(BIN)/volstore drill $(ARGS)
 
 # In several processes. Each starts many more, which would compile the whole program again without files of bytecode.
-# `make test` takes about three minutes; tests/parts.py says which tests are left to `make test-slow`.
-test test-slow: export PYTHONDONTWRITEBYTECODE =
-test: $(READY)
-	$(BIN)/python -m pytest -n auto --part quick $(ARGS)
+# tests/parts.py says which tests are left to `make test-slow`.
+test test-slow measure: export PYTHONDONTWRITEBYTECODE =
+test: $(QUICK)
+	$(BIN)/python -m tests.quick $(ARGS)
 
 test-slow: $(READY)
 	$(BIN)/python -m pytest -n auto --part slow $(ARGS)
+
+# Renews tests/heavy.txt; as root, because a test that skips isn't measured. ARGS=tests/node measures one folder, and
+# ARGS="--part quick" finds the new heavy tests.
+measure: $(READY)
+	$(BIN)/python -m pytest -n auto --measure -m "not nightly" $(ARGS)
 
 # Hosts with a real systemd, dockerd and podman, in namespaces; as root on Debian. The first run builds their root file
 # system (1 GB) in ~/.cache/volstore-lab, or in the folder that LAB_CACHE names. Five files run side by side: each
@@ -101,7 +115,7 @@ year: $(READY)
 	$(BIN)/python -m tests.machines.year $(ARGS)
 
 # .ci/run installs restic and rclone there.
-test-machines year: export PATH := $(PATH):$(HOME)/.cache/volstore-programs/bin
+test-slow measure test-hosts test-machines year nightly: export PATH := $(PATH):$(HOME)/.cache/volstore-programs/bin
 
 # For between two edits: lint, types and the quick tests. AREA is `cluster` or a folder of volstore/, as in
 # `make check AREA=node`. Without it: lint and types of everything, and the tests of registry, formats and API.
@@ -114,14 +128,14 @@ check: $(READY)
 	$(BIN)/ruff check $(if $(AREA),$(SOURCE) $(TESTS),.)
 	$(BIN)/ruff format --check $(if $(AREA),$(SOURCE) $(TESTS),.)
 	$(BIN)/mypy $(if $(AREA),-p $(subst /,.,$(SOURCE)))
-	@$(BIN)/python -m pytest -q -n auto --part quick $(TESTS) $(ARGS)
+	@$(BIN)/python -m tests.quick $(TESTS) $(ARGS)
 
 # The main job on the lowest versions that pyproject.toml declares, in an environment of its own.
 lowest: export PYTHONDONTWRITEBYTECODE =
 lowest:
 	$(PYTHON) -m venv --clear .venv-lowest
-	.venv-lowest/bin/python -m pip install --quiet --disable-pip-version-check --require-hashes -r .ci/lowest.lock
-	.venv-lowest/bin/python -m pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation --editable .
+	.venv-lowest/bin/python $(PIP_INSTALL) --require-hashes -r .ci/lowest.lock
+	.venv-lowest/bin/python $(PIP_INSTALL) --no-deps --no-build-isolation --editable .
 	.venv-lowest/bin/python -m pytest tests/releases/test_main_job.py tests/node/test_dev_node.py $(ARGS)
 
 # Random seeds, whole clusters under faults: make simulate MINUTES=60 JOBS=2
@@ -182,6 +196,9 @@ lock:
 		--generate-hashes --no-header --no-annotate --output-file deploy/packages/runtime.lock
 	echo setuptools | uv pip compile pyproject.toml - --constraint requirements.lock --universal --python-version 3.11 \
 		--generate-hashes --no-header --no-annotate --output-file deploy/local/run.lock
+	printf '%s\n' hypothesis pytest pytest-asyncio pytest-timeout pytest-xdist pyyaml requests setuptools trustme | \
+		uv pip compile pyproject.toml - --constraint requirements.lock --universal --python-version 3.11 \
+		--generate-hashes --no-header --no-annotate --output-file tests/quick.lock
 	uv pip compile pyproject.toml .ci/lowest.in --extra s3 --resolution lowest-direct --universal \
 		--python-version 3.11 --upgrade --generate-hashes --no-header --no-annotate --output-file .ci/lowest.lock
 	echo pip-audit | uv pip compile - --universal --python-version 3.11 --upgrade \

@@ -25,10 +25,9 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 @pytest.hookimpl(optionalhook=True)
-def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
-    """Beside one process for each core, two for the tests that wait for a disk, a process or an election. The quick
-    tests get only one, because few of them wait, and each process must first import and collect them all."""
-    return (os.cpu_count() or 1) + (1 if config.getoption("part") == "quick" else 2)
+def pytest_xdist_auto_num_workers() -> int:
+    """Beside one process for each core, two for the tests that wait for a disk, a process or an election."""
+    return (os.cpu_count() or 1) + 2
 
 
 @pytest.hookimpl(wrapper=True)

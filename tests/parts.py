@@ -1,78 +1,36 @@
 """Divides the tests into three parts: quick (`make test`), slow (`make test-slow`) and nightly (`make nightly`).
-CI runs the first two. Each test is in exactly one part. Without `--part`, pytest runs all the tests that it is given.
+Each test is in exactly one part. Without `--part`, pytest runs all the tests that it is given.
 
-A test is slow if it has the marker `slow`, or if its file is listed here. A slow test with the marker `main_job` is in
-the quick part all the same, so that the quick part shows the main job with real processes. Whole files are listed here
-rather than marked, because each worker would otherwise import them only to leave them out.
+A test is slow if it was measured as heavy (`heavy.py`), so a new test is quick until `make measure` has seen it. A test
+with the marker `main_job` is quick whatever it costs. Those few tests show the main job with real processes, or find
+many kinds of bugs at once.
 
-A test with the marker `nightly` is in the nightly part, whatever its file and its other markers. That marker is for a
+A test that needs a library which `make test` doesn't install is slow whatever it costs. Such a test has the marker
+`slow`. If its file can't even be imported without the library, the file is in `NEED_ALL_LIBRARIES`.
+
+A test with the marker `nightly` is in the nightly part, whatever its cost and its other markers. That marker is for a
 simulator's tests of itself, and for fixed seeds beyond the first few. It is not for the only test of a rule that
 protects data, for a seed that once found a fault, or for a release's data.
 """
 
 from collections import Counter
-from fnmatch import fnmatch
 from functools import cache
 from pathlib import Path
+from zlib import crc32
 
 import pytest
 
+from tests import heavy
+
 TESTS = Path(__file__).parent
-SLOW_FILES = {
-    "api/acl": "acl_fuzz acl_sight",
-    "api/common": "filters",
-    "api/login": "login",
-    "api/volumes": "lists register_forms",
-    "backup": "destinations",
-    "cli": "agent main",
-    "cli/nomad": "import_nomad",
-    "cli/operator": "operator",
-    "cluster/member": "intake log lost_logs slow_links",
-    "cluster/net": "outsiders strangers transport",
-    "cluster/storage": "journal_crashes",
-    "core": "laws",
-    "core/acl": "access_laws",
-    "core/attachments": "several_at_once",
-    "core/claims": "claim_laws",
-    "core/lifecycle": "seeds",
-    "core/store": "logtime",
-    "deploy": "guide operator_pages packages",
-    "docs": "examples",
-    "drill": "drill_command hosts load run scenarios",
-    "drill/checks": "outage shrinking",
-    "drill/faults": "faults",
-    "drill/report": "browser page",
-    "drill/targets": "existing",
-    "formats/hcl": "grammar",
-    "http/json": "large_bodies",
-    "http/server": "every_route fuzz",
-    "http/watch": "blocking wakeups",
-    "http/wire": "hostile pipelining",
-    "node": "fencing fleet new_cluster partitions",
-    "node/frontends": "comebacks engines holds requests",
-    "node/host": "disks hidden_mounts user_paths",
-    "node/lifecycle": "usage whole_life",
-    "node/plugins": "host_volumes",
-    "node/reconcile": "agent_crashes driver_faults leaving steps",
-    "node/simulation": "*",
-    "process": "*",
-    "releases": "side_by_side stored surface",
-    "run": "run",
-    "server/leader": "scheduled_backups",
-    "setup": "leaving leaving_slips setup storage unfinished",
-    "simulation": "*",
-    "simulation/failover": "*",
-    "ui": "*",
-}
-"""By folder, the names of the slow files without `test_` and `.py`."""
-
-
-@cache
-def is_slow_file(path):
-    if not path.is_relative_to(TESTS):
-        return False
-    names = SLOW_FILES.get(path.parent.relative_to(TESTS).as_posix(), "")
-    return any(fnmatch(path.name, f"test_{name}.py") for name in names.split())
+NEED_ALL_LIBRARIES = (
+    "tests/ui/",
+    "tests/drill/report/test_browser.py",
+    "tests/api/acl/test_acl_fuzz.py",
+    "tests/http/server/test_fuzz.py",
+    "tests/test_selection.py",
+)
+"""These import Playwright, Schemathesis or grimp."""
 
 
 def nightly(values):
@@ -82,25 +40,45 @@ def nightly(values):
 
 def pytest_addoption(parser):
     parser.addoption("--part", choices=("quick", "slow", "nightly"), help="run only this part (tests/parts.py)")
+    parser.addoption("--share", default="1/1", help="run only this share of the files, such as 1/3 (tests/quick.py)")
+    parser.addoption("--measure", action="store_true", help=f"renew {heavy.RECORD} for the tests that run")
+
+
+def pytest_configure(config):
+    if config.getoption("measure"):
+        config.pluginmanager.register(heavy.Measurement())
+    if config.getoption("part") == "quick":
+        config.option.ignore = [*(config.option.ignore or ()), *(config.rootpath / path for path in NEED_ALL_LIBRARIES)]
+
+
+@cache
+def _is_in_share(file, config):
+    """Tests of one `xdist_group` must not run at the same time, so all files with that marker are in one share."""
+    number, count = map(int, config.getoption("share").split("/"))
+    key = b"" if b"mark.xdist_group" in file.read_bytes() else f"{file.parent.name}/{file.name}".encode()
+    return crc32(key) % count + 1 == number
 
 
 def pytest_ignore_collect(collection_path, config):
-    if config.getoption("part") == "quick" and is_slow_file(collection_path):
-        return None if "mark.main_job" in collection_path.read_text() else True
-    return None
+    return True if collection_path.match("test_*.py") and not _is_in_share(collection_path, config) else None
 
 
-def _part_of(item):
-    if item.get_closest_marker("nightly"):
+def _part_of(item, heavy_functions):
+    markers = {marker.name for marker in item.iter_markers()}
+    if "nightly" in markers:
         return "nightly"
-    slow = is_slow_file(item.path) or item.get_closest_marker("slow")
-    return "slow" if slow and not item.get_closest_marker("main_job") else "quick"
+    if "slow" in markers or item.nodeid.startswith(NEED_ALL_LIBRARIES):
+        return "slow"
+    return "slow" if heavy.function_of(item) in heavy_functions and "main_job" not in markers else "quick"
 
 
 def pytest_collection_modifyitems(config, items):
-    if part := config.getoption("part"):
-        config.hook.pytest_deselected(items=[item for item in items if _part_of(item) != part])
-        items[:] = [item for item in items if _part_of(item) == part]
+    items[:] = [item for item in items if _is_in_share(item.path, config)]  # pytest never ignores a file that is named.
+    if wanted := config.getoption("part"):
+        heavy_functions = heavy.read(config.rootpath)
+        parts = {item: _part_of(item, heavy_functions) for item in items}
+        config.hook.pytest_deselected(items=[item for item in items if parts[item] != wanted])
+        items[:] = [item for item in items if parts[item] == wanted]
 
 
 @pytest.hookimpl(trylast=True)
@@ -110,12 +88,9 @@ def pytest_terminal_summary(terminalreporter, config):
     reasons = Counter(report.longrepr[2].removeprefix("Skipped: ") for report in skipped)
     lines = [f"{count} skipped: {reason}" for reason, count in reasons.most_common()]
     if any("root" in reason for reason in reasons):
-        lines.append("Without root, no test has mounted a volume. To run those tests too: sudo make test")
+        lines.append("Without root, no test has mounted a volume. To run those tests too: sudo make test test-slow")
     if any(reason.startswith("there is no ") for reason in reasons):
         lines.append("On Debian, .ci/run installs every program that the tests need.")
-    if config.getoption("part") == "quick":
-        lines.append("The slow tests (simulators, fuzzers, browsers, whole clusters) are in: make test-slow")
-        lines.append("As root, make test-hosts has real systemd and engines, and make test-machines real storage.")
     if config.getoption("part") == "slow":
         lines.append("The simulators' tests of themselves, and most of their fixed seeds, are in: make nightly")
     if lines:

@@ -11,8 +11,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from botocore.session import Session
-from moto.server import ThreadedMotoServer
 
 ACCESS = {"AWS_ACCESS_KEY_ID": "volstore", "AWS_SECRET_ACCESS_KEY": "volstore-secret"}
 
@@ -20,6 +18,10 @@ ACCESS = {"AWS_ACCESS_KEY_ID": "volstore", "AWS_SECRET_ACCESS_KEY": "volstore-se
 @contextmanager
 def bucket(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     """The name of a new bucket, in storage to which the environment leads."""
+    # Quick tests import this module too, and `make test` doesn't install these libraries.
+    from botocore.session import Session
+    from moto.server import ThreadedMotoServer
+
     for name in [name for name in os.environ if name.startswith("AWS_")]:
         monkeypatch.delenv(name)
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")

@@ -13,7 +13,6 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from moto import settings
 
 from tests.backup.helpers import address, s3
 from volstore.backup import destinations
@@ -66,7 +65,7 @@ def test_a_bucket_that_is_not_there_is_named(s3: str) -> None:
 
 
 def test_wrong_and_missing_keys_are_told_apart(s3: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.setattr(settings, "INITIAL_NO_AUTH_ACTION_COUNT", 0.0)  # until then moto believes everybody
+    monkeypatch.setattr("moto.settings.INITIAL_NO_AUTH_ACTION_COUNT", 0.0)  # until then moto believes everybody
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "stranger")
     with pytest.raises(DestinationError, match=r"the storage doesn't know the access key \(AWS_ACCESS_KEY_ID\)$"):
         destination_at(s3).write(OLD, b"1")

@@ -61,6 +61,11 @@ def test_the_runtime_lock_has_what_runs_and_no_tools_of_tests() -> None:
     assert not {Requirement(line).name for line in project["optional-dependencies"]["test"]} & runtime.keys()
 
 
+def test_make_test_installs_the_tested_versions_and_replaces_nothing_of_make_run() -> None:
+    quick = pinned("tests/quick.lock")
+    assert pinned("deploy/local/run.lock").items() <= quick.items() <= pinned("requirements.lock").items()
+
+
 def test_make_run_installs_the_tested_versions_and_no_extras() -> None:
     running, runtime = pinned("deploy/local/run.lock"), pinned("deploy/packages/runtime.lock")
     assert running.items() <= pinned("requirements.lock").items()

@@ -74,7 +74,6 @@ def fence(fleet):
     return next(iter(fleet.ask("GET", "/v1/fences") or ()), {})
 
 
-@pytest.mark.main_job
 def test_a_host_that_dies_with_the_leader_is_fenced_once_its_device_works(waiting, tmp_path):
     fleet, standby = waiting
     one, two, _ = fleet.hosts

@@ -54,7 +54,6 @@ async def test_leaders_that_are_killed_take_nothing_with_them(tmp_path: Path) ->
         await digests_agree(session, nodes)
 
 
-@pytest.mark.main_job
 async def test_all_nodes_killed_at_once_lose_nothing(tmp_path: Path) -> None:
     async with cluster(tmp_path) as (nodes, session):
         load = Load(session)

@@ -124,6 +124,7 @@ async def add_samples_fleet(session, url):
 
 
 @pytest.mark.skipif(not shutil.which("curl"), reason="there is no curl")
+@pytest.mark.main_job
 async def test_the_samples_work_as_printed_on_each_server(tmp_path):
     ca = authority(tmp_path / "ca")
     (tmp_path / "payload.json").write_text(json.dumps(PAYLOAD, indent=2))

@@ -41,6 +41,7 @@ def running(tmp_path_factory):
         assert "Warning" not in (folder / "server.log").read_text()
 
 
+@pytest.mark.main_job
 def test_the_samples_of_the_page(running):
     server, token = running
     assert server.ask("PUT", PATH, PAYLOAD, token)[0] == 200

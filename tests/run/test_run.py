@@ -21,7 +21,6 @@ __all__ = ["pair", "service"]
 pytestmark = needs_root
 
 
-@pytest.mark.main_job
 def test_the_next_starts_once_the_holder_has_stopped_and_a_restarted_one_goes_last(pair, service):
     a, b = pair
     first, _ = service.on_both(a, b)

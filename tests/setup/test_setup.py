@@ -157,7 +157,6 @@ def interrupted(site, arguments):
 
 
 @needs_root
-@pytest.mark.main_job
 def test_one_machine_becomes_server_and_node_though_each_step_is_interrupted():
     with a_site() as site:
         token = re.findall(r"setup node --join (\S+)", interrupted(site, site.server("k")))[0]

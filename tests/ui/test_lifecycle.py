@@ -16,7 +16,6 @@ __all__ = ["host", "page", "phones"]
 pytestmark = pytest.mark.timeout(300)
 
 
-@pytest.mark.main_job
 def test_a_volume_is_created_grown_copied_and_deleted(page: Page, host: Host) -> None:
     state, refusal = page.locator(".head p"), page.get_by_role("dialog").get_by_role("alert")
     page.goto("#/classes/fast")

@@ -146,7 +146,6 @@ async def test_a_hand_over_to_nobody_is_refused_with_who_could_take_it(three: Me
         await follower.transfer_leadership(None, later(1))
 
 
-@pytest.mark.main_job
 async def test_all_members_come_back_with_what_they_acknowledged(three: Members) -> None:
     commands = await three.fill("s1", 40)
     await three.stop()

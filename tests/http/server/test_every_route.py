@@ -94,7 +94,6 @@ def path_of(route: Route, endpoint: Endpoint) -> str:
 
 
 @pytest.mark.parametrize(("route", "method", "endpoint"), OPERATIONS)
-@pytest.mark.main_job
 async def test_every_operation_answers_as_documented(api: Api, route: Route, method: str, endpoint: Endpoint) -> None:
     await prepare(api)
     if endpoint.name == "detachVolume":  # one that frees nothing is refused

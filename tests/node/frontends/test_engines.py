@@ -124,7 +124,6 @@ def test_names_are_known_without_a_registry_and_without_a_copy_nothing_is_denied
     until(lambda: docker.has("db1"), "the names are back")
 
 
-@pytest.mark.main_job
 def test_create_chooses_a_class_and_refuses_what_it_cannot_do(fleet):
     host = node(fleet)
     docker, podman = Engine(host), Engine(host, "podman")
@@ -198,7 +197,6 @@ def test_a_volume_that_another_host_creates_is_not_denied(fleet):
     assert len(fleet.calls("CreateVolume")) == 1
 
 
-@pytest.mark.main_job
 def test_remove_deletes_only_what_a_class_allows_and_nobody_uses(fleet):
     host, other = node(fleet), node(fleet, "h2")
     docker, podman = Engine(host), Engine(other, "podman")

@@ -1,0 +1,108 @@
+"""Chooses the files of heavy tests that `.ci/run` leaves out. The choice depends only on git's history.
+
+A file's heavy tests run if the file is in `ALWAYS`, if a recent commit affects its folder, or if the file has its turn.
+`python -m tests.selection` prints an `--ignore` for each other file, so a test that this module doesn't know runs.
+"""
+
+import subprocess
+import sys
+from pathlib import Path
+from zlib import crc32
+
+import grimp
+
+from tests import heavy
+
+ROOT = Path(__file__).parents[1]
+TURNS = 4
+RECENT_HOURS, RECENT_COMMITS = 8, 5
+"""CI sees only the last commit of a push. So the working day before that commit counts, and at least a few commits."""
+
+ALWAYS = {
+    "tests/releases/test_stored.py",  # What any release has stored opens whole.
+    "tests/releases/test_surface.py",  # What any release has offered is still there.
+    "tests/releases/test_closed.py",  # A released version or level doesn't change.
+    "tests/cluster/storage/test_journal_crashes.py",  # A crash loses no acknowledged write.
+    "tests/process/test_cluster.py",  # Nor do real servers that are killed or paused.
+    "tests/simulation/test_seeds.py",  # Nor does the log, under any fault that it once failed at.
+    "tests/simulation/failover/test_seeds.py",  # A failover makes no second writer.
+    "tests/node/test_fencing.py",  # Nor does a host that is cut off.
+    "tests/run/test_one_writer.py",  # Nor does `volstore run`.
+    "tests/hosts/test_one_writer.py",  # Nor does a real container.
+    "tests/core/lifecycle/test_seeds.py",  # No disk is deleted or mixed up.
+    "tests/core/volume_backups/test_seeds.py",  # A listed backup can be restored.
+    "tests/machines/test_replicas.py",  # A replicated volume survives the loss of a host.
+}
+
+_SERVER = ("volstore/server/", "volstore/api/")  # The server finds its endpoints without an import statement.
+_HOST = ("volstore/node/", "volstore/run/", "volstore/plugins/", "volstore/shipped/", "deploy/")
+_MANUAL = ("docs/", "README.md", "CONTRIBUTING.md", "INTERNALS.md", "CHANGELOG.md")
+CODE_OF = {
+    "cluster": ("cluster/",),
+    "deploy": ("deploy/", "volstore/setup/", "Makefile", "pyproject.toml", "setup.py", *_MANUAL),
+    "docs": ("volstore/cli/", "deploy/", "Makefile", *_MANUAL),
+    "drill": ("deploy/drills/",),
+    "hosts": _HOST,
+    "http": ("volstore/api/",),
+    "machines": _HOST,
+    "process": _SERVER,
+    "releases": ("volstore/",),
+    "run": ("volstore/node/", "volstore/cli/attachments/"),
+    "server": _SERVER,
+    "setup": ("deploy/", "volstore/plugins/"),
+    "shipped": ("deploy/",),
+    "simulation": (*_SERVER, "volstore/node/", "volstore/run/"),
+    "ui": ("volstore/api/",),
+}
+"""What a folder of `tests/` is about, besides the package of `volstore/` that has the same name."""
+USED_BY_ALL = ("requirements.lock", "tests/conftest.py", "tests/cases/", "tests/reference/")
+
+
+def git(root, *arguments):
+    return subprocess.check_output(["git", "-C", root, *arguments], text=True).splitlines()
+
+
+def recently_changed(root):
+    """Return the files that the recent commits have touched. A merge touches all that it brings."""
+    times = [int(line) for line in git(root, "log", "--first-parent", "--format=%ct")]
+    count = max(RECENT_COMMITS, sum(time > times[0] - RECENT_HOURS * 3600 for time in times))
+    return set(git(root, "log", "--first-parent", "-m", f"-{count}", "--no-renames", "--name-only", "--format="))
+
+
+def with_importers(changed, graph):
+    """Return these files, and the modules that import them directly or indirectly.
+
+    The product's modules count only for the product's, and helpers of tests only for tests. Nearly every test starts a
+    server through some helper, and would otherwise depend on everything.
+    """
+    found = set(changed)
+    for file in changed:
+        module = file.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
+        if module in graph.modules:
+            importers = {name.replace(".", "/") + "/" for name in graph.find_downstream_modules(module)}
+            found |= {path for path in importers if path.startswith("tests/") == file.startswith("tests/")}
+    return found
+
+
+def heavy_files():
+    guests = [file for file in ROOT.glob("tests/machines/test_*.py") if "mark.short_scenario" in file.read_text()]
+    labs = {str(file.relative_to(ROOT)) for file in (*guests, *ROOT.glob("tests/hosts/test_*.py"))}
+    return sorted(labs | {file for file, _ in heavy.read(ROOT)})
+
+
+def runs(file, affected, turn):
+    folder = file.split("/")[1]
+    if folder not in CODE_OF and not (ROOT / "volstore" / folder).is_dir():
+        return True  # Nothing says what these tests are about.
+    its_own = (f"tests/{folder}/", f"volstore/{folder}/", *CODE_OF.get(folder, ()), *USED_BY_ALL)
+    return file in ALWAYS or crc32(file.encode()) % TURNS == turn or any(path.startswith(its_own) for path in affected)
+
+
+def imports():
+    return grimp.build_graph("cluster", "volstore", "tests", cache_dir=None)
+
+
+if __name__ == "__main__":
+    affected = with_importers(recently_changed(ROOT), imports())
+    turn = len(git(ROOT, "rev-list", "HEAD")) % TURNS
+    sys.stdout.writelines(f"--ignore={file}\n" for file in heavy_files() if not runs(file, affected, turn))
