@@ -56,6 +56,9 @@ def shown_volume(state: State, volume: Volume) -> object:
         plugin.controllers_expected,
         plugin.nodes_healthy,
         plugin.nodes_expected,
+        # No read of a volume shows this. But the released commands that change it wake the readers all the same, by a
+        # stored index, and a released command keeps its effect.
+        plugin.is_registered,
     )
     readers_and_writers = [*sorted(volume.read_claims), *sorted(volume.write_claims)]
     allocations = [state.allocation(id) for id in readers_and_writers]

@@ -290,6 +290,7 @@ _claimed: tuple[Step, ...] = (
     Stamped(1, ClaimVolumeV1("default", "a", "a1", 1)),
     Stamped(1, ClaimVolumeV1("default", "ab", "a2", 0)),
 )
+A_USED_PLUGIN_IS_REGISTERED = (*_start, Stamped(1, RegisterPlugin("p")), Stamped(1, DeregisterPlugin("p")))
 
 sequences: st.SearchStrategy[list[Step]] = st.builds(
     lambda start, steps: [*start, *steps],

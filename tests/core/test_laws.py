@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from tests.core.answers import QUERIES, VOLUME_QUERIES, expected_list, node_instances, rows
-from tests.core.steps import PLUGIN_IDS, Step, new_fsm, perform, sequences
+from tests.core.steps import A_USED_PLUGIN_IS_REGISTERED, PLUGIN_IDS, Step, new_fsm, perform, sequences
 from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.codec import Stamped
 from volstore.core.fsm import Fsm
@@ -168,6 +168,7 @@ def test_a_refusal_changes_nothing_but_the_index_and_log_time(steps: list[Step])
 
 @settings(max_examples=100, deadline=None)
 @given(sequences, st.sets(st.integers(0, 40)))
+@example(A_USED_PLUGIN_IS_REGISTERED, set())
 def test_a_query_moved_since_an_index_exactly_when_its_answer_changed_after_it(
     steps: list[Step], restores: set[int]
 ) -> None:
