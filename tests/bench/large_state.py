@@ -4,7 +4,7 @@
 
 A server in this process, with so many volumes, allocations, claims, host volumes and task groups' claims each, and 200
 volumes of the largest size. 10,000 nodes run one plugin, and claim one volume.
-All figures are milliseconds of processor, the least of three tries.
+Each figure is processor time as a multiple of that of the reference work in `costs`, and is the least of three tries.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from urllib.request import Request, urlopen
 
 from msgspec.structs import replace
 
-from tests.bench.costs import MOST_MS, TimedLoop, as_agents_do, serving, settled, with_plugin
+from tests.bench.costs import MOST_TURN, as_agents_do, longest_turn, serving, with_plugin
 from tests.core.machine import put_managed_node
 from tests.http.conftest import stub, volume
 from tests.http.registry import InProcessRegistry
@@ -82,14 +82,6 @@ def _send(address: str, target: str, body: object = None) -> None:
         answer.read()
 
 
-def _longest(loop: TimedLoop, work: Callable[[], None]) -> float:
-    settled(loop)
-    loop.worst = 0.0
-    work()
-    settled(loop)
-    return loop.worst * 1000
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m tests.bench.large_state", description=__doc__.splitlines()[0])
     parser.add_argument("--rows", type=int, default=100_000)
@@ -119,14 +111,14 @@ def main() -> None:
             "1,000 new volumes": partial(register, 1000),
             "1,000 new allocations": partial(report, 1000),
         }
-        print("| request | longest turn |\n|---|---|")
+        print("| request | longest turn, in references |\n|---|---|")
         worst = 0.0
         for name, work in works.items():
-            took = min(_longest(loop, work) for _ in range(3))
+            took = min(longest_turn(loop, work)[0] for _ in range(3))
             print(f"| {name} | {took:.1f} |", flush=True)
             worst = max(worst, took)
-    if worst > MOST_MS:
-        sys.exit(f"a turn took more than {MOST_MS:g} ms")
+    if worst > MOST_TURN:
+        sys.exit(f"a turn took more than {MOST_TURN:g} times as long as the reference work")
 
 
 if __name__ == "__main__":
