@@ -4,8 +4,8 @@
 
 Clients write, read and list, and watch; most watchers hang up before they are answered. Bounded stores (the log behind
 snapshots, the buffer of events) get small bounds here, so that they fill soon. The result is the growth of each node's
-memory, descriptors and disk in the second half, by a linear fit. Exit code 1 if that is too much, or if the nodes'
-states differ at the end.
+memory, descriptors and disk in the second half, by a linear fit. Exit code 1 if that is too much, if a journal
+ever exceeds two segments, or if the nodes' states differ at the end.
 """
 
 from __future__ import annotations
@@ -29,8 +29,13 @@ from tests.bench.installed import client_session, installed
 from tests.bench.processes import resident_mib
 from tests.process.agents import Agent, add_plugin, digests_agree, leader, volume
 
-MOST = {"memory, MiB": 5.0, "descriptors": 5.0, "disk, MiB": 5.0}
+MOST = {"memory, MiB": 5.0, "descriptors": 5.0, "other files, MiB": 5.0}
 """The growth allowed as noise in the second half of ten minutes, with some 40,000 writes and as many watchers."""
+JOURNAL, MOST_JOURNAL = "journal, MiB", 32.0
+"""A journal is freed in whole segments of 16 MiB. A run sees only a few of them, so a fitted line would show the speed
+of the writes, and not a leak. The journal's size is limited instead, to two segments."""
+_PADDING = "x" * 1500
+"""With this in each volume, 20,000 registers fill two segments."""
 _SMALL = ("--snapshot-threshold", "1000", "--log-retention", "0", "--event-buffer-indexes", "1000")
 _WRITERS, _READERS, _WATCHERS, _VOLUMES = 6, 3, 100, 50
 _EVERY = 2.0
@@ -48,22 +53,31 @@ def growth(values: Sequence[float]) -> float:
 
 def too_much(found: Mapping[str, Samples]) -> list[str]:
     """A line for each thing that grew on, by the node's name."""
-    return [
+    growing = [
         f"{what} of {name} grew by {grown:.1f} in the second half, from {values[len(values) // 2]:.1f}"
         for name, samples in found.items()
         for what, values in samples.items()
-        if (grown := growth(values)) > MOST[what]
+        if what != JOURNAL and (grown := growth(values)) > MOST[what]
+    ]
+    return growing + [
+        f"{JOURNAL} of {name} reached {largest:.1f}"
+        for name, samples in found.items()
+        if (largest := max(samples.get(JOURNAL, [0]))) > MOST_JOURNAL
     ]
 
 
 def _taken(node: Agent) -> dict[str, float]:
     assert node.process is not None
-    pid, size = node.process.pid, 0
+    pid, journal, others = node.process.pid, 0.0, 0.0
     for file in (node.folder / node.name).rglob("*"):
         with suppress(FileNotFoundError):  # a segment that was dropped just now
-            size += file.stat().st_size
+            mib = file.stat().st_size / (1 << 20)
+            if file.suffix == ".segment":
+                journal += mib
+            else:
+                others += mib
     descriptors = len(list(Path(f"/proc/{pid}/fd").iterdir()))
-    return dict(zip(MOST, (resident_mib([pid]), descriptors, size / (1 << 20)), strict=True))
+    return dict(zip((*MOST, JOURNAL), (resident_mib([pid]), descriptors, others, journal), strict=True))
 
 
 class _Clients:
@@ -77,7 +91,7 @@ class _Clients:
         if random.random() < 0.2:
             await self._ask("DELETE", f"/v1/volume/csi/{id}")
         else:
-            body = {"Volumes": [volume(id, Context={"value": str(time.time_ns())})]}
+            body = {"Volumes": [volume(id, Context={"value": str(time.time_ns())}, Parameters={"padding": _PADDING})]}
             await self._ask("PUT", f"/v1/volume/csi/{id}", body)
         await asyncio.sleep(0.03)
 
@@ -116,7 +130,7 @@ async def _for_ever(work: Callable[[], Coroutine[Any, Any, None]]) -> None:
 async def soak(minutes: float) -> tuple[dict[str, Samples], Counter[str]]:
     """All samples by node and resource, and the number of the clients' answers of each kind."""
     with tempfile.TemporaryDirectory() as folder, installed(Path(folder), 3, *_SMALL) as nodes:
-        found: dict[str, Samples] = {node.name: {what: [] for what in MOST} for node in nodes}
+        found: dict[str, Samples] = {node.name: {what: [] for what in (*MOST, JOURNAL)} for node in nodes}
         timeout = aiohttp.ClientTimeout(total=60)
         async with client_session(timeout=timeout) as session:
             await add_plugin(session, (await leader(session, nodes)).url)
@@ -142,7 +156,8 @@ def main() -> int:
     print(", ".join(f"{count:,} x {what}" for what, count in sorted(answers.items())))
     for name, samples in found.items():
         for what, values in samples.items():
-            print(f"{name}  {what:12} {values[0]:7.1f} at first, {values[-1]:7.1f} at last, grew {growth(values):+.1f}")
+            judged = f"at most {max(values):.1f}" if what == JOURNAL else f"grew {growth(values):+.1f}"
+            print(f"{name}  {what:16} {values[0]:7.1f} at first, {values[-1]:7.1f} at last, {judged}")
     problems = too_much(found)
     print("\n".join(problems) or "nothing grows on")
     return 1 if problems else 0
