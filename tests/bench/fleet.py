@@ -14,7 +14,7 @@ Latencies leave out the time from a second before the kill until it is ready aga
 which its claim was sent.
 
 The machine doesn't carry the load if a request is refused, a node is marked down, or one claim in a hundred takes more
-than a second. The bench then fails, and says what happened on the servers.
+than 300 times as long as the median claim before the load. The bench then fails, and says what happened on the servers.
 """
 
 from __future__ import annotations
@@ -48,7 +48,8 @@ from volstore.node.lifecycle.usage import ROUND_SECONDS
 
 _CONTROLLERS = 3
 _UPDATE_SECONDS = 300
-_SLOWEST_CLAIMS_MS = 1000
+_SLOWEST_CLAIMS = 300
+"""The claims' p99 may be so many times the time of a claim without load. Beyond that, claims pile up in queues."""
 _LOG_LINES = 40
 _OTHER_KINDS = (
     *("wake-ups", "heartbeats", "lists", "plugin updates", "drains"),
@@ -109,6 +110,7 @@ class Fleet:
         await send_all(lead.http, map(_placed, range(self._watched)))
         await fill(self._session, lead.url, 0, self._scaled(100_000))
         await self._start_agents()
+        unloaded = await self._claims_without_load()
         async with asyncio.TaskGroup() as tasks:
             listening = [tasks.create_task(self._stream(n)) for n in range(self._scaled(500))]
             listening += [tasks.create_task(self._serve(agent)) for agent in self._agents]
@@ -121,7 +123,17 @@ class Fleet:
             for task in listening:
                 task.cancel()
         await digests_agree(self._session, self._nodes)
-        return figures
+        return {**figures, "claims without load": unloaded}
+
+    async def _claims_without_load(self) -> dict[str, float]:
+        """Claim and release one volume a hundred times, one request after the other, and return the percentiles."""
+        took = []
+        for _ in range(200):
+            began = time.monotonic()
+            await self._claim(0)
+            took.append(time.monotonic() - began)
+        self._unseen.clear()  # Nobody watches yet.
+        return percentiles(took)
 
     async def _start_agents(self) -> None:
         """Agent n holds the volume kept-n, and the next two stand by for it."""
@@ -309,7 +321,9 @@ async def run(seconds: float, scale: float) -> dict[str, Any]:
 def rows(options: Options) -> Iterator[Row]:
     found = uvloop.run(run(options.fleet_seconds, options.scale))
     figures = list(_rows(found, options))
-    if found["refusals"] or found["nodes marked down"] or found["claims"]["p99_ms"] > _SLOWEST_CLAIMS_MS:
+    slowdown = found["claims"]["p99_ms"] / found["claims without load"]["p50_ms"]
+    figures.append(Row("claims' p99 against a claim without load", slowdown, " times", most=_SLOWEST_CLAIMS))
+    if found["refusals"] or found["nodes marked down"] or slowdown > _SLOWEST_CLAIMS:
         lines = ["This machine didn't carry the load.", found["course"], *found["refusals"]]
         lines += [f"{found['nodes marked down']} nodes were marked down.", "", table(figures, "")]
         for name, log in found["logs"].items():
@@ -319,6 +333,7 @@ def rows(options: Options) -> Iterator[Row]:
 
 
 def _rows(found: dict[str, Any], options: Options) -> Iterator[Row]:
+    yield Row("claims without load, p50", found["claims without load"]["p50_ms"], " ms")
     for share in ("p50", "p99", "p99.9"):
         yield Row(f"claims, {share}", found["claims"][f"{share}_ms"], " ms")
     for kind in _OTHER_KINDS:
