@@ -59,7 +59,7 @@ $(VENV)/.runs: deploy/local/run.lock pyproject.toml
 	@echo "Installing the program's libraries into $(VENV), once."
 	$(call install,deploy/local/run.lock,--clear)
 
-# What `make run` has installed stays, as its server may be running.
+# What `make run` has installed stays, as its server may be running. Only an outdated environment is made anew.
 $(VENV)/.quick: tests/quick.lock pyproject.toml
 	@echo "Installing the libraries of the program and of the quick tests into $(VENV), once."
 	$(call install,tests/quick.lock,$(if $(wildcard $@),--clear))
@@ -197,7 +197,7 @@ lock:
 	echo setuptools | uv pip compile pyproject.toml - --constraint requirements.lock --universal --python-version 3.11 \
 		--generate-hashes --no-header --no-annotate --output-file deploy/local/run.lock
 	printf '%s\n' hypothesis pytest pytest-asyncio pytest-timeout pytest-xdist pyyaml requests setuptools trustme | \
-		uv pip compile pyproject.toml - --constraint requirements.lock --universal --python-version 3.11 \
+		uv pip compile pyproject.toml - --extra s3 --constraint requirements.lock --universal --python-version 3.11 \
 		--generate-hashes --no-header --no-annotate --output-file tests/quick.lock
 	uv pip compile pyproject.toml .ci/lowest.in --extra s3 --resolution lowest-direct --universal \
 		--python-version 3.11 --upgrade --generate-hashes --no-header --no-annotate --output-file .ci/lowest.lock

@@ -13,6 +13,7 @@ simulator's tests of itself, and for fixed seeds beyond the first few. It is not
 protects data, for a seed that once found a fault, or for a release's data.
 """
 
+import json
 from collections import Counter
 from functools import cache
 from pathlib import Path
@@ -31,6 +32,8 @@ NEED_ALL_LIBRARIES = (
     "tests/test_selection.py",
 )
 """These import Playwright, Schemathesis or grimp."""
+OUTCOMES = "Outcomes of this share: "
+"""This begins the line that `quick.py` adds up."""
 
 
 def nightly(values):
@@ -81,16 +84,28 @@ def pytest_collection_modifyitems(config, items):
         items[:] = [item for item in items if parts[item] == wanted]
 
 
-@pytest.hookimpl(trylast=True)
-def pytest_terminal_summary(terminalreporter, config):
-    """Say what did not run, and how to run it."""
-    skipped = terminalreporter.stats.get("skipped", [])
-    reasons = Counter(report.longrepr[2].removeprefix("Skipped: ") for report in skipped)
-    lines = [f"{count} skipped: {reason}" for reason, count in reasons.most_common()]
+def about_skips(reasons):
+    """Return the lines that say why tests were skipped, and how to run them."""
+    lines = [f"{count} skipped: {reason}" for reason, count in Counter(reasons).most_common()]
     if any("root" in reason for reason in reasons):
-        lines.append("Without root, no test has mounted a volume. To run those tests too: sudo make test test-slow")
+        lines.append(
+            "Without root, no test has mounted a volume. To run those tests too, repeat the command with sudo."
+        )
     if any(reason.startswith("there is no ") for reason in reasons):
         lines.append("On Debian, .ci/run installs every program that the tests need.")
+    return lines
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_terminal_summary(terminalreporter, config):
+    stats = terminalreporter.stats
+    skipped = [report.longrepr[2].removeprefix("Skipped: ") for report in stats.get("skipped", ())]
+    if config.getoption("share") != "1/1":
+        failed = [report.nodeid for kind in ("failed", "error") for report in stats.get(kind, ())]
+        outcomes = {"passed": len(stats.get("passed", ())), "failed": failed, "skipped": skipped}
+        terminalreporter.write_line(OUTCOMES + json.dumps(outcomes))
+        return
+    lines = about_skips(skipped)
     if config.getoption("part") == "slow":
         lines.append("The simulators' tests of themselves, and most of their fixed seeds, are in: make nightly")
     if lines:

@@ -5,54 +5,65 @@ each report to a further process, which is a large part of the work when most te
 The arguments are passed on to pytest.
 """
 
+import json
 import os
-import re
+import signal
 import subprocess
 import sys
 import time
-from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
-NO_TESTS = 5
-"""The exit code with which pytest says that it has selected no test."""
+from tests import parts
+
 PROCESSES = min((os.cpu_count() or 1) + 1, 8)
 """The extra process uses the time in which a test waits for a disk or an election."""
-ELSEWHERE = """
-The heavy tests (simulators, fuzzers, browsers, whole clusters) are in: make test-slow
-As root, make test-hosts has real systemd and engines, and make test-machines real storage.
-"""
+NO_TESTS = 5
+"""The exit code with which pytest says that it has selected no test."""
+ELSEWHERE = (
+    "The heavy tests (simulators, fuzzers, browsers, whole clusters) are in: make test-slow",
+    "As root, make test-hosts has real systemd and engines, and make test-machines real storage.",
+)
 
 
-def run_share(number, arguments):
-    """Return pytest's exit code and its report. Its lines of progress are printed at once."""
-    share = f"{number}/{PROCESSES}"
-    command = [sys.executable, "-m", "pytest", "-q", "--part", "quick", "--share", share, *arguments]
-    report = []
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, errors="replace") as process:
-        for line in process.stdout:
-            if line.endswith("%]\n"):
-                sys.stdout.write(f"{share} {line}")
-            else:
-                report.append(line)
-    return process.returncode, "".join(report).strip()
+def follow(share, process):
+    """Print a process's progress at once, and the rest of its report when it has ended. Return its outcomes."""
+    report, outcomes = [], {}
+    for line in process.stdout:
+        if line.startswith(parts.OUTCOMES):
+            outcomes = json.loads(line.removeprefix(parts.OUTCOMES))
+        elif line.endswith("%]\n"):
+            sys.stdout.write(f"{share} {line}")
+        else:
+            report.append(f"{share} {line}")
+    sys.stdout.write("".join(report))
+    if (process.wait() not in (0, NO_TESTS) or not outcomes) and not outcomes.get("failed"):
+        outcomes["failed"] = [f"share {share}, which has ended early with exit code {process.returncode}"]
+    return outcomes
 
 
 def main(arguments):
-    began, counts = time.monotonic(), Counter(passed=0, failed=0)
+    began = time.monotonic()
+    shares = [f"{number}/{PROCESSES}" for number in range(1, PROCESSES + 1)]
+    command = [sys.executable, "-m", "pytest", "-q", "--part", "quick", *arguments, "--share"]
+    processes = [subprocess.Popen([*command, share], stdout=subprocess.PIPE, errors="replace") for share in shares]
+
+    def interrupt(*_):
+        for process in processes:
+            process.send_signal(signal.SIGINT)
+
+    signal.signal(signal.SIGTERM, interrupt)
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the processes too, which then report and end.
     with ThreadPoolExecutor(PROCESSES) as threads:
-        results = list(threads.map(lambda number: run_share(number, arguments), range(1, PROCESSES + 1)))
-    for number, (code, report) in enumerate(results, 1):
-        sys.stdout.write(f"\nShare {number}/{PROCESSES} ended with exit code {code}.\n{report}\n")
-        found, last_line = Counter(), report.rpartition("\n")[2]
-        for count, outcome in re.findall(r"(\d+) (passed|failed|error|skipped)", last_line):
-            found[outcome.replace("error", "failed")] += int(count)
-        if code not in (0, NO_TESTS) or not re.search(r" in [\d.]+s", last_line):
-            found["failed"] = max(found["failed"], 1)  # A process that has crashed prints no count.
-        counts.update(found)
-    total = ", ".join(f"{count} {outcome}" for outcome, count in counts.items())
-    sys.stdout.write(f"{ELSEWHERE}\n{total} in {time.monotonic() - began:.2f}s\n")
+        results = list(threads.map(follow, shares, processes))
+
+    passed = sum(result.get("passed", 0) for result in results)
+    failed = [name for result in results for name in result["failed"]]
+    skipped = [reason for result in results for reason in result.get("skipped", ())]
+    count = f"{passed} passed, {len(failed)} failed, {len(skipped)} skipped in {time.monotonic() - began:.2f}s"
+    lines = ["", *parts.about_skips(skipped), *ELSEWHERE, "", *(f"FAILED {name}" for name in failed), count]
+    sys.stdout.writelines(f"{line}\n" for line in lines)
     # One share may be empty, but a run without any test is a mistake.
-    return 1 if counts["failed"] else min(code for code, _ in results)
+    return 1 if failed else min(process.returncode for process in processes)
 
 
 if __name__ == "__main__":

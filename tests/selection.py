@@ -31,25 +31,26 @@ ALWAYS = {
     "tests/hosts/test_one_writer.py",  # Nor does a real container.
     "tests/core/lifecycle/test_seeds.py",  # No disk is deleted or mixed up.
     "tests/core/volume_backups/test_seeds.py",  # A listed backup can be restored.
+    "tests/simulation/replicas/test_search.py",  # No order of faults lets an outdated copy serve.
     "tests/machines/test_replicas.py",  # A replicated volume survives the loss of a host.
 }
 
 _SERVER = ("volstore/server/", "volstore/api/")  # The server finds its endpoints without an import statement.
-_HOST = ("volstore/node/", "volstore/run/", "volstore/plugins/", "volstore/shipped/", "deploy/")
+_HOST = ("volstore/node/", "volstore/run/", "volstore/setup/", "volstore/plugins/", "volstore/shipped/", "deploy/")
 _MANUAL = ("docs/", "README.md", "CONTRIBUTING.md", "INTERNALS.md", "CHANGELOG.md")
 CODE_OF = {
     "cluster": ("cluster/",),
     "deploy": ("deploy/", "volstore/setup/", "Makefile", "pyproject.toml", "setup.py", *_MANUAL),
     "docs": ("volstore/cli/", "deploy/", "Makefile", *_MANUAL),
     "drill": ("deploy/drills/",),
-    "hosts": _HOST,
+    "hosts": (*_HOST, "volstore/server/leader/", "volstore/cli/attachments/"),
     "http": ("volstore/api/",),
     "machines": _HOST,
     "process": _SERVER,
     "releases": ("volstore/",),
     "run": ("volstore/node/", "volstore/cli/attachments/"),
     "server": _SERVER,
-    "setup": ("deploy/", "volstore/plugins/"),
+    "setup": _HOST,
     "shipped": ("deploy/",),
     "simulation": (*_SERVER, "volstore/node/", "volstore/run/"),
     "ui": ("volstore/api/",),
@@ -69,18 +70,22 @@ def recently_changed(root):
     return set(git(root, "log", "--first-parent", "-m", f"-{count}", "--no-renames", "--name-only", "--format="))
 
 
-def with_importers(changed, graph):
-    """Return these files, and the modules that import them directly or indirectly.
+def module_of(file):
+    return file.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
 
-    The product's modules count only for the product's, and helpers of tests only for tests. Nearly every test starts a
-    server through some helper, and would otherwise depend on everything.
+
+def with_importers(changed, graph):
+    """Return the paths of these files and of all code that depends on them, and the names of their direct importers.
+
+    The search doesn't pass from the product into the tests, because nearly every test starts a server through some
+    helper, and would then depend on everything. Only a file of tests that imports the changed module itself counts.
     """
     found = set(changed)
     for file in changed:
-        module = file.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
-        if module in graph.modules:
+        if (module := module_of(file)) in graph.modules:
             importers = {name.replace(".", "/") + "/" for name in graph.find_downstream_modules(module)}
             found |= {path for path in importers if path.startswith("tests/") == file.startswith("tests/")}
+            found |= graph.find_modules_that_directly_import(module)
     return found
 
 
@@ -95,7 +100,8 @@ def runs(file, affected, turn):
     if folder not in CODE_OF and not (ROOT / "volstore" / folder).is_dir():
         return True  # Nothing says what these tests are about.
     its_own = (f"tests/{folder}/", f"volstore/{folder}/", *CODE_OF.get(folder, ()), *USED_BY_ALL)
-    return file in ALWAYS or crc32(file.encode()) % TURNS == turn or any(path.startswith(its_own) for path in affected)
+    is_affected = module_of(file) in affected or any(path.startswith(its_own) for path in affected)
+    return file in ALWAYS or is_affected or crc32(file.encode()) % TURNS == turn
 
 
 def imports():

@@ -68,12 +68,12 @@ def test_each_test_is_in_one_part(tmp_path, part, names):
     ("source", "arguments", "code", "count"),
     [
         ("def test_it(): pytest.skip('why')", [], 0, "20 passed, 0 failed, 1 skipped in"),
-        ("def test_it(): pass", ["tests/test_a.py"], 0, "1 passed, 0 failed in"),
-        ("def test_it(): pass", ["-k", "misspelt"], 5, "0 passed, 0 failed in"),
-        ("def test_it(): assert False", [], 1, "20 passed, 1 failed in"),
-        ("def test_it(): os.kill(os.getpid(), 9)", [], 1, " 1 failed in"),
-        ("def test_it(): os._exit(0)", [], 1, " 1 failed in"),
-        ("import missing_library", [], 1, " 1 failed in"),
+        ("def test_it(): pass", ["tests/test_a.py", "-q"], 0, "1 passed, 0 failed,"),
+        ("def test_it(): pass", ["-k", "misspelt"], 5, "0 passed, 0 failed,"),
+        ("def test_it(): assert False", [], 1, "20 passed, 1 failed,"),
+        ("def test_it(): os.kill(os.getpid(), 9)", [], 1, " 1 failed,"),
+        ("def test_it(): os._exit(0)", [], 1, " 1 failed,"),
+        ("import missing_library", [], 1, " 1 failed,"),
     ],
 )
 def test_the_shares_end_with_one_count_and_one_exit_code(tmp_path, source, arguments, code, count):

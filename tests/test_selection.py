@@ -26,6 +26,8 @@ def whole_folders(changed, graph):
         ("cluster/member/reads.py", "cluster server process simulation", "core node"),
         ("volstore/core/fsm.py", "core api server simulation releases", "cluster node"),
         ("volstore/linux/mounts/mountinfo.py", "linux node hosts", "cluster"),
+        ("volstore/setup/leaving.py", "setup hosts", "core"),
+        ("volstore/server/leader/fencing.py", "server simulation hosts", "cluster"),
         ("volstore/ui/index.html", "ui", "core hosts"),
         ("tests/hosts/test_fstab.py", "hosts", "node machines"),
         ("tests/process/agents.py", "process ui releases", "formats"),
@@ -35,6 +37,11 @@ def whole_folders(changed, graph):
 )
 def test_a_change_chooses_its_own_folder_and_those_that_depend_on_it(graph, changed, chosen, spared):
     assert whole_folders(changed, graph) & {*chosen.split(), *spared.split()} == set(chosen.split())
+
+
+def test_a_file_of_another_folder_runs_if_it_imports_the_changed_module(graph):
+    affected = selection.with_importers({"volstore/api/group_locks.py"}, graph)
+    assert all(selection.runs("tests/node/test_group_locks.py", affected, turn) for turn in range(TURNS))
 
 
 def test_without_any_change_each_file_has_a_turn_and_the_named_files_have_all():

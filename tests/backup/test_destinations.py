@@ -38,6 +38,7 @@ def test_a_file_that_is_written_is_listed_read_and_removed(address: str) -> None
         there.read(OLD)
 
 
+@pytest.mark.slow
 def test_only_what_lies_directly_in_a_folder_is_in_it(s3: str) -> None:
     destination_at(s3).write("a.snap", b"1")
     destination_at(f"{s3}/x").write("b.snap", b"1")
@@ -59,11 +60,13 @@ def test_an_address_without_a_bucket_is_refused(wrong: str) -> None:
         located(wrong)
 
 
+@pytest.mark.slow
 def test_a_bucket_that_is_not_there_is_named(s3: str) -> None:
     with pytest.raises(DestinationError, match=r"^s3://nowhere/: there is no such bucket$"):
         destination_at("s3://nowhere").kept()
 
 
+@pytest.mark.slow
 def test_wrong_and_missing_keys_are_told_apart(s3: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr("moto.settings.INITIAL_NO_AUTH_ACTION_COUNT", 0.0)  # until then moto believes everybody
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "stranger")
@@ -110,6 +113,7 @@ def breaking_off(monkeypatch: pytest.MonkeyPatch, answer: bytes, *, whole: bool 
             thread.join()
 
 
+@pytest.mark.slow
 def test_storage_that_vanishes_in_the_middle_is_a_failure_in_words(s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
     with breaking_off(monkeypatch, b""), pytest.raises(DestinationError, match=f"^{s3}/{OLD}: "):
         destination_at(s3).write(OLD, bytes(8 << 20))
@@ -138,6 +142,7 @@ def last_answer(status: str, body: bytes = b"") -> bytes:
     ],
     ids=["a website", "a proxy", "a redirection"],
 )
+@pytest.mark.slow
 def test_a_server_that_is_no_storage_is_not_believed(
     s3: str, monkeypatch: pytest.MonkeyPatch, answer: bytes, why: str
 ) -> None:
@@ -148,6 +153,7 @@ def test_a_server_that_is_no_storage_is_not_believed(
                 use()
 
 
+@pytest.mark.slow
 def test_no_error_contains_a_secret(s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
         patch.setenv("AWS_SESSION_TOKEN", "se\rcret")

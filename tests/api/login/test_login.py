@@ -84,6 +84,7 @@ async def complete(api: Api, back: dict[str, str], nonce: str = "n1", **changes:
     return await post(api, "oidc/complete-auth", {**body, "Code": back["code"], **changes})
 
 
+@pytest.mark.slow
 async def test_a_browser_logs_in_and_gets_what_the_rules_say(api: Api, provider: str) -> None:
     await make(api, provider)
     listed = (await api.get("/v1/acl/auth-methods"))[2]  # nobody has a token yet
@@ -97,6 +98,7 @@ async def test_a_browser_logs_in_and_gets_what_the_rules_say(api: Api, provider:
     assert (await api.get("/v1/volume/csi/of-default", **with_token(token["SecretID"])))[0] == 200
 
 
+@pytest.mark.slow
 async def test_a_user_that_is_in_no_group_that_counts_gets_no_token(api: Api, provider: str) -> None:
     await make(api, provider)
     _, answer = await begin(api)
@@ -105,6 +107,7 @@ async def test_a_user_that_is_in_no_group_that_counts_gets_no_token(api: Api, pr
     assert len(api.registry.state.access.tokens) == count
 
 
+@pytest.mark.slow
 async def test_a_callback_that_belongs_to_another_login_is_refused(api: Api, provider: str) -> None:
     await make(api, provider)
     status, text = await begin(api, RedirectURI="https://evil.example/")
@@ -127,6 +130,7 @@ async def test_a_callback_that_belongs_to_another_login_is_refused(api: Api, pro
     assert (await complete(api, back))[0] == 401  # a code is good once
 
 
+@pytest.mark.slow
 async def test_a_program_logs_in_with_a_token_that_the_provider_signed(api: Api, provider: str) -> None:
     asked = f"{provider}/oauth2/authorize?response_type=code&client_id=ci&scope=openid&redirect_uri={REDIRECT}"
     given = exchanged(provider, browse(asked)["code"])
@@ -187,6 +191,7 @@ async def test_the_jobs_of_one_project_leave_each_other_their_tokens(api: Api) -
     assert gone, "one signed token gives any number of tokens"
 
 
+@pytest.mark.slow
 async def test_a_clients_secret_is_shown_to_nobody_and_stays_when_it_is_sent_back(api: Api, provider: str) -> None:
     await make(api, provider)
     _, _, shown = await api.get("/v1/acl/auth-method/sso", **with_token(MANAGEMENT))

@@ -363,6 +363,7 @@ async def test_the_leader_hands_over_and_is_restarted_last(server: RecordedServe
     assert [method for method, _ in server.requests] == [*["GET"] * 6, "PUT", "GET"]
 
 
+@pytest.mark.slow
 async def test_a_backup_goes_to_a_bucket_and_back(
     node: InProcessRegistry, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -55,6 +55,7 @@ async def running(
     await asyncio.gather(work, return_exceptions=True)
 
 
+@pytest.mark.slow
 async def test_a_leader_saves_what_is_due_and_the_next_one_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
     with bucket(monkeypatch) as name:
         to = f"s3://{name}/volstore"
