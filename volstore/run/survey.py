@@ -105,10 +105,12 @@ class Survey:
 
     async def stop_crashing(self) -> None:
         """Stop the containers that their restart policy keeps bringing back. Between two tries they have no process, so
-        only the engine can find them."""
+        only the engine can find them. Docker may refuse to change the policy of such a container until it is
+        stopped, so the policies are changed once more."""
         for container in [each.container for each in self._known.values() if each.restarts or each.exit_code]:
             with contextlib.suppress(OSError):  # A waiting run stops the container if it comes back.
                 await self._engines.ask(container.engine, "stop", container.id)
+        await self._tame_policies()
 
     def is_being_changed(self) -> bool:
         """Return whether the owner's `docker compose` is at work on the project."""
