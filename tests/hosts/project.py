@@ -51,7 +51,7 @@ http.server.HTTPServer.server_bind = http.server.socketserver.TCPServer.server_b
 http.server.ThreadingHTTPServer(("", 8080), Handler).serve_forever()
 """
 _CURL = '#!/bin/sh\nfor url; do :; done; exec busybox wget -q -O /dev/null "$url"\n'
-"""The lab's hosts have no curl."""
+"""This script stands in for curl, so that a test can add a line which counts the health checks."""
 _CLIENT = f"""\
 import time, urllib.request
 with open("orders", "a", buffering=1) as orders:

@@ -18,7 +18,7 @@ SUITE = {(3, 11): "bookworm", (3, 13): "trixie"}.get(sys.version_info[:2])
 POSTGRESQL = f"/usr/lib/postgresql/{15 if SUITE == 'bookworm' else 17}/bin"
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 PACKAGES = (
-    "systemd dbus procps iproute2 python3 e2fsprogs postgresql python3-pexpect python3-pycurl"
+    "systemd dbus procps iproute2 curl python3 e2fsprogs postgresql python3-pexpect python3-pycurl"
     " busybox-static runc conmon podman docker.io docker-compose" + (" docker-cli" if SUITE == "trixie" else "")
 )
 _MASKED = (

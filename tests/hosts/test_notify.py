@@ -3,9 +3,6 @@
 import email
 import email.policy
 import re
-import shutil
-import subprocess
-from pathlib import Path
 
 from tests.hosts.helpers import typed
 from tests.hosts.host import CHECKOUT
@@ -33,12 +30,7 @@ with tls.wrap_socket(socket.create_server(("127.0.0.1", 465)), server_side=True)
 def test_the_recipe_for_mail(lab):
     manual = (CHECKOUT / "docs/monitoring.md").read_text().partition("**For mail**")[2]
     script, commands = re.findall(r"```sh\n(.*?)```", manual, re.S)[:2]
-    # A host has no curl, so it gets this machine's.
-    curl = shutil.which("curl")
-    library = re.search(r"/\S+/libcurl\S+", subprocess.check_output(["ldd", curl], text=True))[0]
     host = lab.host("s1")
-    for file in (curl, library):
-        subprocess.run(host.command(f"install /dev/stdin {file}"), input=Path(file).read_bytes(), check=True)
     host.write("/root/mail.py", _MAIL_SERVER)
     host.sh(
         "echo 127.0.0.1 mail.example.org >>/etc/hosts; cd /root; openssl req -x509 -nodes -newkey ed25519"
