@@ -125,3 +125,25 @@ def test_a_waiter_is_found_once_however_many_nodes_of_a_volume_match() -> None:
     for prefix in ("n", "n1", "n12", "n123", "m"):
         waiters.add(prefix, prefix, "v")
     assert sorted(waiters.matching_any({f"n{number}" for number in range(100)}, "v1")) == ["n", "n1", "n12"]
+
+
+async def test_a_large_batch_of_allocations_is_checked_in_slices(api: Api, slices: list[None]) -> None:
+    status, _, _ = await api.do("PUT", "/v1/allocations", json={"Allocations": [{}] * 2001})
+    assert (status, len(slices)) == (400, 2)
+
+
+async def test_a_long_answer_to_a_register_has_all_volumes(api: Api) -> None:
+    await api.report_node(plugin="p")
+    ids = [f"v{number}" for number in range(1001)]
+    volumes = [volume(id, PluginID="p", Context={"text": "x" * (paging.COPIED // 2000)}) for id in ids]
+    _, _, answer = await api.do("PUT", "/v1/volumes", json={"Volumes": volumes})
+    assert [row["ID"] for row in answer["Volumes"]] == ids
+    assert len(views.encode(answer)) > paging.COPIED
+
+
+async def test_each_slice_of_a_large_register_keeps_the_settings_of_its_volumes(api: Api) -> None:
+    await api.report_node(plugin="p")
+    protected = {0: True, 1: False, 1000: True}
+    volumes = [volume(f"v{n}", PluginID="p") | ({"Protected": True} if protected.get(n) else {}) for n in range(1001)]
+    assert (await api.do("PUT", "/v1/volumes", json={"Volumes": volumes}))[0] == 200
+    assert {n: (await api.get(f"/v1/volume/csi/v{n}/facts"))[2]["Protected"] for n in protected} == protected

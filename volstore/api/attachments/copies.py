@@ -109,6 +109,8 @@ async def _recall(call: http.Call) -> http.Reply:
 def _read_report(text: bytes) -> Generator[None, None, reports.ReportCopies]:
     """Read a report in steps, and return it as a command that still lacks its node. Raises ApiError."""
     body = yield from _REPORT.in_steps(text, http.BODY_WEIGHT)
+    if len(body.copies) > reports.MOST_COPIES:  # Converting them first would double their memory.
+        raise ApiError(400, f"validation: a node reports at most {reports.MOST_COPIES} copies")
     copies = []
     for seen in body.copies:
         copies.append(replace(SeenCopy(**asdict(seen)), detail=seen.detail[: reports.LONGEST_DETAIL]))

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace as replaced
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from msgspec import Struct
 from msgspec.structs import astuple, replace
 
 from volstore.api.common.large_views import AT_ONCE_BYTES, large_reply
-from volstore.api.common.paging import NEXT, wanted
+from volstore.api.common.paging import COPIED, NEXT, wanted
 from volstore.api.common.schemas import AS_OF, FORCE, NODE_ID, PLUGIN_ID, TYPE
 from volstore.api.common.views import View, encode
 from volstore.api.history import ReadPast, not_found, past_moment
@@ -149,7 +149,7 @@ def _read(call: http.Call) -> http.Query:
 
 
 async def _register(call: http.Call) -> http.Reply:
-    command, facts = _put_volumes(call)
+    command, facts = await _put_in_slices(call) if call.cuts else _put_volumes(call, _given(call))
     with TellingOfOtherDisks(call, command.volumes):
         try:
             return await _register_volumes(call, command, facts)
@@ -178,13 +178,32 @@ async def _register_volumes(call: http.Call, command: RegisterVolumes, facts: Fa
 _NOT_TOO_LARGE: http.Prepare[RegisterVolumes] = http.unless(rewriting_refusal)
 
 
-def _put_volumes(call: http.Call) -> tuple[RegisterVolumes, FactsByVolume]:
+def _given(call: http.Call) -> Sequence[Volume]:
     volumes = read_volumes(call.body) if call.batch is None else call.batch
     if len(volumes) == 1 and call.ids:
         volumes = (_named_by_path(volumes[0], call.ids[0]),)
-    volumes, empty, failover, facts = placed(volumes, call.query.namespace)
+    return volumes
+
+
+def _put_volumes(call: http.Call, given: Sequence[Volume]) -> tuple[RegisterVolumes, FactsByVolume]:
+    volumes, empty, failover, facts = placed(given, call.query.namespace)
     if_exists = 412 if call.only_if_absent else 409 if call.service.settings.strict_register else 0
     return RegisterVolumes(volumes, call.query.flag("keep_secrets"), if_exists, empty, failover), facts
+
+
+async def _put_in_slices(call: http.Call) -> tuple[RegisterVolumes, FactsByVolume]:
+    """Return the same as `_put_volumes` for a large batch, and let other tasks run meanwhile."""
+    given, volumes = _given(call), list[Volume]()
+    whole, facts = _put_volumes(call, ())
+    with call.in_slices():
+        for start in range(0, len(given), REGISTER.most):
+            part, its_facts = _put_volumes(call, given[start : start + REGISTER.most])
+            volumes += part.volumes
+            whole.empty.update(part.empty)
+            whole.failover.update(part.failover)
+            facts.update(its_facts)
+            await http.next_slice()
+    return replace(whole, volumes=tuple(volumes)), facts
 
 
 def placed(
@@ -265,7 +284,8 @@ class _Registered:
 
     def __init__(self, call: http.Call, warnings: list[tuple[str, str]]) -> None:
         self._call, self._weight = call, 0
-        self._views: list[bytes] = []
+        self._views = bytearray()
+        """The volumes' JSON, with commas between them."""
         self._texts = warnings
 
     def add(self, command: RegisterVolumes) -> None:
@@ -289,17 +309,21 @@ class _Registered:
                 view = views.without_claims(state, row, state.plugin_row(row.plugin_id))
             else:
                 view = views.volume_view(state, row, state.plugin_row(row.plugin_id), sees)
-            self._views.append(encode(view))
+            if self._views:
+                self._views += b","
+            self._views += encode(view)
             if asked not in ("", http.EVERY, row.namespace):
                 texts.append((row.id, volume_body.other_namespace(row.namespace, asked)))
             for text in volume_body.of(state, given, row, visible, view.schedulable):
                 texts.append((row.id, text))
 
     def json(self, index: int) -> http.Json:
-        return http.Json(
-            b'{"Index":%d,"KnownLeader":true,"LastContact":0,"NextToken":"","Volumes":[%b],"Warnings":%b}'
-            % (index, b",".join(self._views), encode(volume_body.listed(self._texts)) if self._texts else b'""')
-        )
+        """Complete the answer, which can be done only once. A long answer is completed in its buffer, because a copy
+        would hold up the event loop."""
+        text = self._views
+        text[:0] = b'{"Index":%d,"KnownLeader":true,"LastContact":0,"NextToken":"","Volumes":[' % index
+        text += b'],"Warnings":%b}' % (encode(volume_body.listed(self._texts)) if self._texts else b'""')
+        return http.Json(bytes(text) if len(text) <= COPIED else cast(bytes, text))
 
 
 def caller_rights(call: http.Call) -> Rights | None:
