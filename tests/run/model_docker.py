@@ -31,6 +31,7 @@ class ModelContainer:
         self.container, self.created = Container(DOCKER, id_of(name)), host.date()
         self.is_frozen = self.is_unkillable = False
         self.restarts = self.stop_seconds = 0
+        self.health = "healthy"
         self.start()
 
     def start(self):
@@ -74,22 +75,32 @@ class ModelContainer:
             "Created": created,
             "RestartCount": self.restarts,
             "Mounts": self.mounts,
-            "State": {"Status": self.status, "ExitCode": self.exit_code, "StartedAt": started},
+            "State": {
+                "Status": self.status,
+                "ExitCode": self.exit_code,
+                "StartedAt": started,
+                "Health": {"Status": self.health},
+            },
             "Config": {"Image": self.image, "Labels": self.labels, "StopTimeout": self.grace},
             "HostConfig": {"RestartPolicy": {"Name": self.policy}, "AutoRemove": self.is_removed},
         }
 
 
 class ModelDocker:
-    """The verbs in `failing` give an error. `daemon` is None while Docker doesn't run."""
+    """The verbs in `failing` give an error. `daemon` is None while Docker doesn't run. `config` is the Compose file,
+    or the error with which reading it fails."""
 
     def __init__(self, host):
         self._host, self._containers = host, {}
         self.daemon, self.failing, self.hangs, self.images = (1, 1), set(), False, {"pg"}
+        self.config, self.networks = {"name": "shop", "services": {"pg": {"image": "pg"}}}, set()
 
     def run(self, name, *mounts, **how):
         container = self._containers[id_of(name)] = ModelContainer(self._host, name, mounts, **how)
         return container
+
+    def remove(self, name):
+        self._containers.pop(id_of(name)).end()
 
     # The kernel's view
 
@@ -132,7 +143,12 @@ class ModelDocker:
             case ["image", "inspect", *_]:
                 raise OSError("no such image")
             case ["compose", "config", *_]:
-                return json.dumps({"name": "shop", "services": {"pg": {"image": "pg"}}})
+                if isinstance(self.config, OSError):
+                    raise self.config
+                return json.dumps(self.config)
+            case ["network", "inspect", *_, name]:
+                if name not in self.networks:
+                    raise OSError("no such network")
             case ["compose", "stop"]:
                 await self._stop([each for each in self.every() if each.labels == OF_PROJECT], "compose stop", seconds)
             case ["stop", "-t", "0", *_]:

@@ -49,6 +49,27 @@ def test_a_writer_that_docker_would_start_again_is_disarmed(host, kind, mount, i
     assert (old.policy, old.status) == (("no", "exited") if is_disarmed else ("always", "restarting"))
 
 
+def test_a_writer_of_a_subfolder_is_disarmed_although_it_has_no_process(host):
+    old = host.docker.run("old", READ_ONLY, BY_PATH | {"Source": "/srv/logs/pg"}, image="x", policy="always")
+    old.status = "restarting"
+    host.start(RUN, **TWO_VOLUMES)
+    assert (old.policy, old.status) == ("no", "exited")
+
+
+def test_a_container_that_reads_by_one_mount_and_writes_by_another_is_stopped(host):
+    host.docker.run("reader", READ_ONLY)
+    host.docker.run("both", READ_ONLY, BY_PATH | {"Destination": "/wal"})
+    host.start()
+    assert host.after("mount db") == ["stop both", "start command"]
+
+
+def test_a_standby_stops_every_member_of_its_project_and_nothing_else(host):
+    for name, labels in (("pg", OF_PROJECT), ("stranger", {}), ("web", OF_PROJECT)):
+        host.docker.run(name, labels=labels)
+    host.start(COMPOSE, {"Kind": "queued"})
+    assert host.deeds == ["stop pg", "stop web"]
+
+
 @pytest.mark.parametrize("failing", ["ps", "container", "update", "kill"])
 def test_nothing_starts_while_a_writer_can_not_be_ruled_out(host, failing):
     host.replace(PATIENT_SECONDS=1)
@@ -475,3 +496,40 @@ def test_an_old_container_keeps_alive_only_a_service_that_is_known_to_start_cont
     host.command.end(0)
     host.wait(2.25)
     assert host.has_released is not goes_on
+
+
+@pytest.mark.parametrize("labels", [[OF_PROJECT, {}], [OF_PROJECT | {ONE_OFF_LABEL: "True"}]])
+def test_a_script_owns_a_project_only_if_all_its_first_containers_are_members(host, labels):
+    host.start("sh -c 'docker run pg'")
+    for number, some in enumerate(labels):
+        host.docker.run(f"writer{number}", BY_PATH, labels=some)
+    host.docker.run("web", labels=OF_PROJECT)
+    host.wait(1)
+    host.agent.take()
+    host.wait(3)
+    assert (host.has_released, [each.name for each in host.docker.every()]) == (True, ["web"])
+
+
+@pytest.mark.parametrize(
+    ("command", "mounts", "labels", "left"),
+    [(COMPOSE, [], OF_PROJECT, "unless-stopped"), ("sh -c 'docker run pg'", [READ_ONLY], {}, "always")],
+)
+def test_a_container_that_can_not_write_keeps_its_policy_unless_it_is_a_member(host, command, mounts, labels, left):
+    host.start(command)
+    host.docker.run("pg", BY_PATH, labels=labels)
+    web = host.docker.run("web", *mounts, labels=labels, policy="always")
+    host.wait(1)
+    assert web.policy == left
+
+
+def test_neither_a_reader_that_came_first_nor_a_later_writer_keeps_a_service_alive(host):
+    host.start("sh -c 'docker run pg'")
+    started = {}
+    for name, mount in (("reader", READ_ONLY), ("pg", BY_PATH), ("helper", BY_PATH)):
+        started[name] = host.docker.run(name, mount)
+        host.wait(1 / 32)
+    host.wait(1)
+    started["pg"].end()
+    host.command.end(0)
+    host.wait(4)
+    assert (host.has_released, host.docker.every()) == (True, [])
