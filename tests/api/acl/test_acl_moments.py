@@ -188,6 +188,7 @@ async def test_a_node_that_cannot_tell_how_old_its_tables_are_denies_no_stale_re
     assert (status, text, headers["Retry-After"]) == (503, "No cluster leader", "1")
 
 
+@pytest.mark.usefixtures("no_wait_for_a_leader")
 async def test_a_node_without_a_leader_denies_no_write_for_good(api: Api) -> None:
     api.registry.cut_off = True
     status, headers, text = await api.do("DELETE", "/v1/volume/csi/of-default", **with_token("made elsewhere"))
@@ -208,6 +209,7 @@ async def test_a_write_on_a_node_that_is_behind_is_refused_where_it_is_applied(a
     assert api.registry.state.volume("default", "of-default") is not None
 
 
+@pytest.mark.usefixtures("no_wait_for_a_leader")
 async def test_a_denied_request_without_a_leader_is_denied_by_what_this_node_knows(api: Api) -> None:
     api.registry.cut_off = True
     status, _, text = await api.get("/v1/agent/self", **with_token("unknown"))

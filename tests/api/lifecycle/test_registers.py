@@ -38,7 +38,8 @@ async def test_a_driver_that_cannot_validate_causes_no_warning_and_a_silent_no_d
     assert "doesn't confirm" in (await agent.admin("PUT", "/v1/volume/csi/w", body("w", ExternalID="y")))[1]["Warnings"]
 
 
-async def test_a_register_does_not_wait_for_a_driver_that_hangs(agent):
+async def test_a_register_does_not_wait_for_a_driver_that_hangs(agent, monkeypatch):
+    monkeypatch.setattr("volstore.api.lifecycle.registering._QUESTION_SECONDS", 0.005)
     agent.open.clear()
     status, answer = await agent.admin("PUT", VOLUME, body(ExternalID="x"))
     assert (status, "didn't answer in time" in answer["Warnings"]) == (200, True)

@@ -230,6 +230,7 @@ async def test_a_heartbeat_of_an_unknown_node_tells_it_to_report_itself(api: Api
     assert (await api.do("PUT", "/v1/node//heartbeat"))[::2] == (400, "missing node ID")
 
 
+@pytest.mark.usefixtures("no_wait_for_a_leader")
 async def test_a_heartbeat_without_a_leader_did_not_count(api: Api) -> None:
     await api.do("PUT", "/v1/node/n1", json=REPORT)
     api.registry.cut_off = True

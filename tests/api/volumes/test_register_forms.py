@@ -201,6 +201,7 @@ async def test_a_large_batch_is_checked_whole_and_written_in_pieces(ready: Api, 
     assert (await put_many(ready, "Volumes", rows))[0] == 200
 
 
+@pytest.mark.usefixtures("no_wait_for_a_leader")
 async def test_a_large_batch_that_stops_says_how_far_it_came(ready: Api, monkeypatch):
     submit = ready.registry.submit
 

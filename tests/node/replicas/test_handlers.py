@@ -1,6 +1,8 @@
 """The real script that DRBD starts."""
 
 import asyncio
+import contextlib
+import os
 import signal
 import subprocess
 import time
@@ -14,6 +16,7 @@ from volstore.node.replicas.handlers import Handlers
 @pytest.fixture
 def handlers(tmp_path, monkeypatch):
     monkeypatch.setattr("volstore.node.replicas.handlers._LONGEST_PROGRAM", 4096)
+    monkeypatch.setattr("volstore.node.replicas.handlers._LOOK_SECONDS", 0)
     return Handlers(tmp_path / "handler", tmp_path / "it's a folder")
 
 
@@ -26,7 +29,7 @@ def start(handlers):
         end = time.monotonic() + 60
         while handler not in handlers.waiting().get(7800, {}):
             assert time.monotonic() < end
-            time.sleep(0.01)
+            time.sleep(0.001)
         return started[-1]
 
     yield start
@@ -54,7 +57,8 @@ def test_a_handler_that_is_told_to_stop_refuses(handlers, start):
     process = start(BEFORE_RESYNC, "minor-7800")
     while process.poll() is None:  # A signal that comes just before the shell's read doesn't interrupt that read.
         process.send_signal(signal.SIGTERM)
-        time.sleep(0.2)
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            process.wait(0.2)
     assert (process.returncode, handlers.waiting()) == (1, {})
 
 
@@ -62,7 +66,7 @@ async def test_during_a_promotion_only_the_granted_handler_agrees(handlers, star
     processes = start(FENCE_PEER, "volstore-7800"), start(BEFORE_RESYNC, "minor-7800")
     async with handlers.answering(7800, FENCE_PEER):
         while handlers.waiting():  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(0.001)
     assert [process.wait(60) for process in processes] == [4, 1]
 
 
@@ -70,9 +74,38 @@ async def test_a_spared_handler_can_still_agree_after_the_command(handlers, star
     processes = start(FENCE_PEER, "volstore-7800"), start(BEFORE_RESYNC, "minor-7800")
     async with handlers.answering(7800, sparing=FENCE_PEER):
         while BEFORE_RESYNC in handlers.waiting()[7800]:  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(0.001)
     handlers.answer(FENCE_PEER, handlers.waiting()[7800][FENCE_PEER], agrees=True)
     assert [process.wait(60) for process in processes] == [4, 1]
+
+
+@pytest.mark.parametrize(
+    ("how", "answers"),
+    [
+        ({}, [b"1\n", b"1\n"]),
+        ({"agreeing": FENCE_PEER}, [b"4\n", b"1\n"]),
+        ({"agreeing": BEFORE_RESYNC}, [b"1\n", b"0\n"]),
+        ({"sparing": FENCE_PEER}, [None, b"1\n"]),
+    ],
+)
+async def test_a_consent_is_for_one_handler_of_one_device_during_one_command(handlers, how, answers):
+    def listen(minor, handler, pid=1):
+        os.mkfifo(path := folder / f"{minor}.{handler}.{pid}")
+        pipe = stack.enter_context(path.open("r+b", buffering=0))
+        os.set_blocking(pipe.fileno(), False)
+        return pipe
+
+    async def read(*pipes):
+        for _ in range(10):
+            await asyncio.sleep(0)
+        return [pipe.read() for pipe in pipes]
+
+    (folder := handlers.split_brain_mark(7800).parent).mkdir()
+    with contextlib.ExitStack() as stack:
+        async with handlers.answering(7800, **how):
+            assert await read(listen(7801, FENCE_PEER), listen(7801, BEFORE_RESYNC)) == [None, None]
+            assert await read(listen(7800, FENCE_PEER), listen(7800, BEFORE_RESYNC)) == answers
+        assert await read(listen(7800, FENCE_PEER, pid=2)) == [None]
 
 
 def test_a_handler_without_its_folder_refuses(handlers):

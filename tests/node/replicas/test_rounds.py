@@ -38,6 +38,8 @@ SEARCH = "search while closed"
 
 @pytest.fixture
 async def start(tmp_path, monkeypatch):
+    monkeypatch.setattr(rounds, "UNMOUNT_SECONDS", 0.001)
+    monkeypatch.setattr(rounds, "ANSWER_SECONDS", 0.001)
     for sync in ("os.fsync", "os.fdatasync"):  # test_pair_store.py checks these, and they are slow on a busy disk.
         monkeypatch.setattr(sync, lambda descriptor: None)
     monkeypatch.setattr(rounds, "HANDLER_SECONDS", 3600)

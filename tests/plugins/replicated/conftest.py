@@ -7,6 +7,7 @@ from tests.plugins.replicated.model import modelled
 
 @pytest.fixture
 def fresh(tmp_path, monkeypatch):
+    monkeypatch.setattr("os.fsync", lambda descriptor: None)  # The model loses no power, and a busy disk is slow.
     return modelled(tmp_path, monkeypatch)
 
 

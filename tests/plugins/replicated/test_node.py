@@ -20,7 +20,8 @@ from volstore.protocol.replica_notes import BLANK, CLOSED, SERVING
 
 
 @pytest.fixture
-def call(host, tmp_path):
+def call(host, tmp_path, monkeypatch):
+    monkeypatch.setattr(node, "_LOOK_SECONDS", 0.001)
     host.ran.clear()
     paths = {field: str(tmp_path / field) for field in ("staging_target_path", "target_path", "volume_path")}
     return lambda name, **more: host.calls[name]({"volume_id": VOLUME, "volume_capability": mounted(), **paths, **more})
