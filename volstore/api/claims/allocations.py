@@ -190,16 +190,15 @@ async def _put_many(call: http.Call) -> http.Reply:
     """Store a batch of allocations. Malformed allocations are left out before the log, and the request is refused only
     if no other is left."""
     listed = read_allocations(call.body) if call.batch is None else call.batch
+    times = Counter(entry.id for entry in listed)
     sound, left_out = [], LeftOut()
-    with call.in_slices():
-        times = Counter(entry.id for entry in listed)
-        for place, entry in enumerate(listed):
-            if place and place % MANY.most == 0:
-                await http.next_slice()
-            try:
-                sound.append(_placed(call, _sound(entry, place, times[entry.id])))
-            except ApiError as error:
-                left_out.append((entry.id, error.text))
+    for place, entry in enumerate(listed):
+        if place and place % MANY.most == 0:
+            await http.next_slice()
+        try:
+            sound.append(_placed(call, _sound(entry, place, times[entry.id])))
+        except ApiError as error:
+            left_out.append((entry.id, error.text))
     if not sound:
         first, more = left_out[0][1], len(listed) - 1
         raise ApiError(400, f"{first}; {more} more are refused, and none was stored" if more else first)
