@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from unittest.mock import patch
 
 import pytest
@@ -13,6 +14,7 @@ from tests.http.conftest import Api, volume
 from tests.process.agents import until
 from volstore.api.common import paging, views
 from volstore.api.events import lines
+from volstore.api.volumes.body import RegisterSchema
 from volstore.api.volumes.views import nobody, volume_view
 from volstore.core.claims.rows import READ, Allocation, Claim
 from volstore.core.events import VolumeChanged
@@ -147,3 +149,18 @@ async def test_each_slice_of_a_large_register_keeps_the_settings_of_its_volumes(
     volumes = [volume(f"v{n}", PluginID="p") | ({"Protected": True} if protected.get(n) else {}) for n in range(1001)]
     assert (await api.do("PUT", "/v1/volumes", json={"Volumes": volumes}))[0] == 200
     assert {n: (await api.get(f"/v1/volume/csi/v{n}/facts"))[2]["Protected"] for n in protected} == protected
+
+
+async def test_each_slice_of_a_large_register_sets_failover_and_clears_empty_fields(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await api.report_node(plugin="p")
+    before = [volume(id, PluginID="p", Context={"old": "text"}) for id in "abc"]
+    assert (await api.do("PUT", "/v1/volumes", json={"Volumes": before}))[0] == 200
+    monkeypatch.setattr(RegisterSchema, "most", 2)
+    after = [each | {"Context": {}, "Failover": "automatic"} for each in before]
+    padding = " " * 100_000  # Only a long body is read in slices.
+    assert (await api.do("PUT", "/v1/volumes", data=json.dumps({"Volumes": after}) + padding))[0] == 200
+    for id in "abc":
+        assert not (await api.get(f"/v1/volume/csi/{id}"))[2]["Context"]
+        assert (await api.get(f"/v1/volume/csi/{id}/facts"))[2]["Facts"] == {"Failover": "automatic"}
