@@ -119,6 +119,7 @@ test-slow measure test-hosts test-machines year nightly: export PATH := $(PATH):
 
 # For between two edits: lint, types and the quick tests. AREA is `cluster` or a folder of volstore/, as in
 # `make check AREA=node`. Without it: lint and types of everything, and the tests of registry, formats and API.
+# All tests of the console need a browser, so for AREA=ui it is no failure that none is quick (exit code 5).
 SOURCE = $(if $(filter cluster,$(AREA)),cluster,volstore/$(AREA))
 TESTS = $(if $(AREA),tests/$(AREA),tests/core tests/formats tests/api)
 check: export PYTHONDONTWRITEBYTECODE =
@@ -128,7 +129,7 @@ check: $(READY)
 	$(BIN)/ruff check $(if $(AREA),$(SOURCE) $(TESTS),.)
 	$(BIN)/ruff format --check $(if $(AREA),$(SOURCE) $(TESTS),.)
 	$(BIN)/mypy $(if $(AREA),-p $(subst /,.,$(SOURCE)))
-	@$(BIN)/python -m tests.quick $(TESTS) $(ARGS)
+	@$(BIN)/python -m tests.quick $(TESTS) $(ARGS) || test "$$? $(AREA)" = "5 ui"
 
 # The main job on the lowest versions that pyproject.toml declares, in an environment of its own.
 lowest: export PYTHONDONTWRITEBYTECODE =
