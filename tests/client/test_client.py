@@ -269,6 +269,20 @@ async def test_a_register_that_must_only_create_refuses_an_existing_volume(api: 
     assert caught.value.status == 412
 
 
+async def test_a_write_with_cas_is_refused_once_the_volume_has_changed(api: Api, client: Client) -> None:
+    await client.register(volume("v1"), volume("v2"), cas=[0, 0])
+    read_at = api.registry.state.volume("default", "v1").modify_index
+    await client.register(volume("v1"), cas=read_at)
+    for write in (client.register(volume("v1"), cas=0), client.deregister("v1", cas=read_at)):
+        with pytest.raises(HttpError) as caught:
+            await write
+        assert (caught.value.status, caught.value.reason) == (409, "changed")
+    with pytest.raises(ValueError, match="one index for each volume"):
+        await client.register(volume("v1"), cas=[])
+    await asyncio.to_thread(SyncClient(Connection(api.url)).deregister, "v2", cas=read_at)
+    assert api.registry.state.volume("default", "v2") is None
+
+
 def test_the_blocking_client_takes_every_argument_of_the_other():
     for name, method in inspect.getmembers(Client, inspect.iscoroutinefunction):
         if not name.startswith("_") and name != "close":

@@ -32,6 +32,7 @@ from volstore.core.lifecycle.commands import (
 )
 from volstore.core.namespaces.commands import PutNamespace
 from volstore.core.schedules.commands import SetSchedule
+from volstore.core.volumes.cas import IfUnchanged
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.volumes.rows import Volume
 
@@ -69,6 +70,10 @@ WAYS = {
         RegisterWithFacts(RegisterVolumes((replace(THE_ALIAS, external_id=""),)), {ALIAS: SCHEDULED}),
     ),
     "schedule in a first register": (KEPT, RegisterWithFacts(RegisterVolumes((THE_ALIAS,)), {ALIAS: SCHEDULED})),
+    "schedule in a register with cas": (
+        KEPT,
+        IfUnchanged(RegisterWithFacts(RegisterVolumes((THE_ALIAS,)), {ALIAS: SCHEDULED}), {ALIAS: 0}),
+    ),
     "schedule in a create": ((), RegisterWithFacts(CreateVolumes((THE_ALIAS,)), {ALIAS: SCHEDULED})),
     "expand": ((), ExpandVolume(*ALIAS, 99)),
     "expand by a create": ((), CreateVolumes((LARGER,))),

@@ -165,6 +165,10 @@ async def tell(log, machine):
         import story_of_lost_hosts
 
         await story_of_lost_hosts.tell(do)
+    if inside.feature_level() >= 14:
+        import story_of_level_14
+
+        await story_of_level_14.tell(do)
     if "take-claim" in do.kinds:
         for chapter in (access, claims, nodes, attachments, host_volumes):
             await chapter(do)

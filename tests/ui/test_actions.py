@@ -138,6 +138,33 @@ def test_a_change_keeps_all_that_the_form_does_not_show(page: Page) -> None:
     assert "secret" not in str(history[-1]).lower()
 
 
+def test_a_change_does_not_undo_what_somebody_else_has_changed_meanwhile(page: Page) -> None:
+    id = f"z{chance.some_uuid()}"
+    made = volumes(1)[0] | {"ID": id, "ExternalID": id, "Context": {"tier": "gold"}}
+    put(page, "volumes", {"Volumes": [made]})
+    page.goto(f"#/register/default/{id}")
+    page.get_by_label("Secrets").fill("key=mine")
+    put(page, "volumes", {"Volumes": [made | {"Context": {"tier": "theirs"}}]})
+    theirs = page.request.get(f"/v1/volume/csi/{id}").json()
+    page.get_by_role("button", name="Change it").click()
+    page.get_by_role("button", name="Change now").click()
+    expect(page.get_by_role("dialog")).to_contain_text("Somebody has just changed Context")
+    assert page.request.get(f"/v1/volume/csi/{id}").json()["ModifyIndex"] == theirs["ModifyIndex"]
+    page.get_by_role("button", name="Change now").click()
+    expect(page.get_by_role("heading", level=1)).not_to_contain_text("Change")
+    after = page.request.get(f"/v1/volume/csi/{id}").json()
+    assert (after["Context"], after["ModifyIndex"] > theirs["ModifyIndex"]) == ({"tier": "theirs"}, True)
+
+    # An index that has moved without a change, as by a claim, needs no second confirmation.
+    page.goto(f"#/register/default/{id}")
+    page.get_by_label("Context").fill("tier=mine")
+    put(page, "volumes", {"Volumes": [made | {"Context": {"tier": "theirs"}}]})
+    page.get_by_role("button", name="Change it").click()
+    page.get_by_role("button", name="Change now").click()
+    expect(page.get_by_role("heading", level=1)).not_to_contain_text("Change")
+    assert page.request.get(f"/v1/volume/csi/{id}").json()["Context"] == {"tier": "mine"}
+
+
 def test_a_host_is_taken_out_of_service_and_its_stuck_detach_is_ended(page: Page) -> None:
     id = str(chance.some_uuid())
     plugin = {"Healthy": True, "RequiresControllerPlugin": True}

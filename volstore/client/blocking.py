@@ -68,12 +68,17 @@ class SyncClient:
         return _each(self._client.watch_all(kind, **filters))
 
     def register(
-        self, *volumes: Mapping[str, Any], namespace: str = "", create_only: bool = False, strict: bool = False
+        self,
+        *volumes: Mapping[str, Any],
+        namespace: str = "",
+        create_only: bool = False,
+        strict: bool = False,
+        cas: int | Sequence[int] | None = None,
     ) -> None:
-        result_of(self._client.register(*volumes, namespace=namespace, create_only=create_only, strict=strict))
+        result_of(self._client.register(*volumes, namespace=namespace, create_only=create_only, strict=strict, cas=cas))
 
-    def deregister(self, volume_id: str, *, force: bool = False, namespace: str = "") -> None:
-        result_of(self._client.deregister(volume_id, force=force, namespace=namespace))
+    def deregister(self, volume_id: str, *, force: bool = False, namespace: str = "", cas: int | None = None) -> None:
+        result_of(self._client.deregister(volume_id, force=force, namespace=namespace, cas=cas))
 
     def put_class(self, definition: Mapping[str, Any]) -> None:
         result_of(self._client.put_class(definition))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar
@@ -137,22 +137,33 @@ class Client:
                 yield list(rows.values())
 
     async def register(
-        self, *volumes: Mapping[str, Any], namespace: str = "", create_only: bool = False, strict: bool = False
+        self,
+        *volumes: Mapping[str, Any],
+        namespace: str = "",
+        create_only: bool = False,
+        strict: bool = False,
+        cas: int | Sequence[int] | None = None,
     ) -> None:
         """Register or change volumes, either all or none. Their fields are those of the API: `{"ID": "db1", …}`.
 
         With `create_only`, no volume is changed, and HttpError 412 is raised if any exists. With `strict`, this waits
         for the plugin, and raises HttpError if the plugin objects to a volume or doesn't grow its disk.
+
+        `cas` is the `ModifyIndex` with which you read the volume, or 0 for a new volume; several volumes need one index
+        each. If a volume has changed since, nothing is written, and HttpError 409 is raised with the reason "changed".
         """
         if volumes:
             # The path names only the first volume, and the body has them all.
             path = f"/v1/volume/csi/{segment(volumes[0]['ID'])}"
-            parameters = {**_within(namespace), "strict": "true" * strict}
+            parameters = {**_within(namespace), "strict": "true" * strict, **_cas(cas)}
             await self.ask("PUT", path, parameters, {"Volumes": volumes}, headers=CREATE_ONLY if create_only else None)
 
-    async def deregister(self, volume_id: str, *, force: bool = False, namespace: str = "") -> None:
-        """Deregister a volume. With `force`, claims of allocations that have ended or are gone don't prevent that."""
-        parameters = {**_within(namespace), "force": "true" if force else ""}
+    async def deregister(
+        self, volume_id: str, *, force: bool = False, namespace: str = "", cas: int | None = None
+    ) -> None:
+        """Deregister a volume. With `force`, claims of allocations that have ended or are gone don't prevent that.
+        `cas` works as in `register`."""
+        parameters = {**_within(namespace), "force": "true" if force else "", **_cas(cas)}
         await self.request("DELETE", f"/v1/volume/csi/{segment(volume_id)}", parameters)
 
     async def put_class(self, definition: Mapping[str, Any]) -> None:
@@ -574,6 +585,15 @@ class Client:
                 raise BadAnswer(f"{answer.server} can't be watched: it answered {path} without X-Nomad-Index")
             index = max(new, 1)  # A query with the index 0 would be answered at once.
             yield None if answer.status == 404 else answer.json
+
+
+def _cas(cas: int | Sequence[int] | None) -> dict[str, str]:
+    """Return the parameter `cas`. Raises ValueError if it is empty, because an empty parameter wouldn't be sent."""
+    if cas is None:
+        return {}
+    if not (text := ",".join(map(str, [cas] if isinstance(cas, int | str) else cas))):
+        raise ValueError("cas needs one index for each volume")
+    return {"cas": text}
 
 
 def _within(namespace: str) -> Mapping[str, str]:

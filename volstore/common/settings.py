@@ -36,9 +36,10 @@ class Setting:
     `read` turns a text into the value, or raises a ValueError that says what would be right. `default` is a text for
     `read`. With `default_is_prose`, it instead tells people how the default is computed.
 
-    With `number`, the file may have an integer. With `switch`, the setting is true or false. With `many`, it is a list
-    in the file, a flag that can be repeated, or a variable with commas. With `pairs`, it is a list of KEY=VALUE, which
-    the file may also have as a table. `also` is a name that the flag had in a release, and that is still accepted.
+    With `number`, the file may have an integer. With `switch`, the setting is true or false, or one of `words`. With
+    `many`, it is a list in the file, a flag that can be repeated, or a variable with commas. With `pairs`, it is a list
+    of KEY=VALUE, which the file may also have as a table. `also` is a name that the flag had in a release, and that is
+    still accepted.
     """
 
     name: str
@@ -53,6 +54,7 @@ class Setting:
     switch: bool = False
     flag: str = ""
     also: str = ""
+    words: tuple[str, ...] = ()
 
     @property
     def flag_help(self) -> str:
@@ -168,9 +170,9 @@ def _file_text(setting: Setting, value: object, source: str) -> str | list[str]:
             return value
         expected = f'a list of strings like ["{setting.metavar}"]'
     elif setting.switch:
-        if isinstance(value, bool):
+        if isinstance(value, bool) or value in setting.words:
             return str(value).lower()
-        expected = "true or false"
+        expected = " or ".join(("true", "false", *(f'"{word}"' for word in setting.words)))
     elif isinstance(value, str):
         return value
     elif setting.number:

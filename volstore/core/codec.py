@@ -54,6 +54,7 @@ import volstore.core.standbys.services
 import volstore.core.standbys.standing
 import volstore.core.usage.commands
 import volstore.core.volume_backups.commands
+import volstore.core.volumes.cas
 import volstore.core.volumes.commands  # noqa: F401
 from volstore.core.acl.rows import Caller
 from volstore.core.commands import DECLARATIONS, Command, level_of

@@ -48,6 +48,8 @@ NO_LEADER = "no-leader"
 """503: the server found no leader in time. A write may still be applied."""
 NOT_APPLIED = "not-applied"
 """503: the server could not propose the write, which therefore had no effect."""
+NEEDS_UPGRADE = "needs-upgrade"
+"""503: the write had no effect, because a server runs a release that doesn't know such a write."""
 KEY_NEEDS_TOKEN = "key-needs-token"
 """400: with access control, only a caller with a token may send an Idempotency-Key."""
 PROTECTED = "protected"
@@ -58,12 +60,16 @@ HAS_SNAPSHOTS = "has-snapshots"
 """409: the plugin may destroy the volume's snapshots with its disk."""
 VOLUME_EXISTS = "volume-exists"
 """409: a volume has this ID, and the register, create or restore can't change that volume."""
+CHANGED = "changed"
+"""409: the volume doesn't have the index that the request gives as `cas`."""
 LAST_COPY = "last-copy"
 """409: the node can't be removed, because it may have the last good copy of a replicated volume."""
 AMBIGUOUS = "ambiguous"
 """409: the name fits several disks or backups. After its first line, the text has a line for each choice."""
 UNKNOWN_FIELD = "unknown-field"
 """400: the body has a field that the server doesn't know. No server sends this code: it is derived from the text."""
+UNKNOWN_CAS = "unknown-cas"
+"""400: the route doesn't take `cas`, as the routes of volumes up to 0.6.0. This code is derived from the text too."""
 
 _TAKEN = r"(volume max claim reached|cannot change attachment mode)"
 _TEXTS_OF_OLDER_SERVERS = (
@@ -78,6 +84,7 @@ _TEXTS_OF_OLDER_SERVERS = (
     (400, r".*no CSI plugin named", NO_PLUGIN),
     (400, r".*Idempotency-Key is kept for", KEY_NEEDS_TOKEN),
     (400, r".*unknown field", UNKNOWN_FIELD),
+    (400, r'.*parameter.*"cas"', UNKNOWN_CAS),
     (503, r"operation \S+ goes on ", OPERATION_RUNS),
     (503, r".*the write was not applied", NOT_APPLIED),
     (503, r"No cluster leader", NO_LEADER),

@@ -11,11 +11,14 @@ from tests.cli.volumes.helpers import block
 from tests.core.machine import allocation, volume
 from tests.http.registry import InProcessRegistry
 from tests.saved import SAVED
+from volstore.cli.volumes import apply
 from volstore.cli_common import contexts
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.rows import WRITE
 from volstore.core.legacy.commands import RegisterVolumesV1
 from volstore.core.legacy.fall_backs import ClaimVolumeV3
+from volstore.core.store.levels import KnownMember
+from volstore.core.volumes.commands import RegisterVolumes
 from volstore.core.volumes.rows import Capability, Volume, shown_modes
 
 SECRET = 'secrets { key = "hidden" }'
@@ -266,3 +269,66 @@ async def test_a_syntax_error_names_its_cause(verb: str, text: str, hint: str, c
     refused = await cli("volume", verb, "-", stdin=text.encode())
     assert refused.code == 1
     assert hint in refused.stderr
+
+
+def meanwhile(monkeypatch, registry, command):
+    """Apply the command after `apply` has read the volumes, and before it writes."""
+    show = apply._show
+
+    def show_and_write(*shown):
+        show(*shown)
+        assert registry.apply(command(registry)).status == 200
+
+    monkeypatch.setattr(apply, "_show", show_and_write)
+
+
+def with_tier(id, tier):
+    def command(registry):
+        modes = row(registry, "b").requested_capabilities
+        return RegisterVolumes(
+            (Volume(id, plugin_id="plugin-id1", requested_capabilities=modes, context={"tier": tier}),)
+        )
+
+    return command
+
+
+@pytest.mark.parametrize("flags", [(), ("--secrets",)])
+@pytest.mark.parametrize("id", ["a", "new"])
+async def test_it_overwrites_no_change_that_it_has_not_seen(registry, cli, monkeypatch, id, flags):
+    write("v.hcl", block("a") + block("b"))
+    await cli("volume", "apply", "v.hcl")
+    write("v.hcl", "".join(block(name, 'context = { tier = "mine" }') for name in ("a", "b", "new")))
+    meanwhile(monkeypatch, registry, with_tier(id, "theirs"))
+    done = await cli("volume", "apply", "v.hcl", *flags)
+    assert (done.code, f"default/{id}: somebody else has just changed this volume" in done.stderr) == (1, True)
+    tiers = {name: row(registry, name).context["tier"] for name in ("a", "b", "new")}
+    assert tiers == {"a": "mine", "b": "mine", "new": "mine", id: "theirs"}
+
+
+@pytest.mark.parametrize(
+    "command", [with_tier("a", "mine"), lambda registry: ClaimVolumeV3("default", "a", "a1", WRITE, "", "", "", "")]
+)
+async def test_neither_a_claim_nor_a_second_run_with_the_same_file_makes_it_fail(registry, cli, monkeypatch, command):
+    write("v.hcl", block("a") + block("b"))
+    await cli("volume", "apply", "v.hcl")
+    registry.apply(PutAllocationsAnywhere((allocation("a1"),)))
+    write("v.hcl", block("a", 'context = { tier = "mine" }'))
+    meanwhile(monkeypatch, registry, command)
+    done = await cli("volume", "apply", "v.hcl")
+    assert (done.code, done.stderr, row(registry, "a").context) == (0, "", {"tier": "mine"})
+
+
+async def test_it_prunes_no_volume_that_was_changed_meanwhile(registry, cli, monkeypatch):
+    write("v.hcl", block("a") + block("b"))
+    await cli("volume", "apply", "v.hcl")
+    write("v.hcl", block("b"))
+    meanwhile(monkeypatch, registry, with_tier("a", "theirs"))
+    assert (await cli("volume", "apply", "--prune", "--yes", "v.hcl")).code == 1
+    assert row(registry, "a").context == {"tier": "theirs"}
+
+
+async def test_during_an_upgrade_it_works_without_cas_and_says_so(registry, cli):
+    registry.other_members.append(KnownMember("old", {"level": "13", "version": "0.6.0"}))
+    write("v.hcl", block("a"))
+    done = await cli("volume", "apply", "v.hcl")
+    assert (done.code, done.stderr.count("a server is older than 0.7.0"), registry.state.volume_count()) == (0, 1, 1)

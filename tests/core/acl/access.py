@@ -156,6 +156,7 @@ from volstore.core.standbys.standing import ReportStanding
 from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
 from volstore.core.usage.commands import ReportConditions
 from volstore.core.volume_backups import commands as backups
+from volstore.core.volumes.cas import IfUnchanged
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.protocol.replicas import Copy, Pair
 
@@ -233,6 +234,8 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (RegisterVolumesV2((volume("w"), volume("w", namespace="other"))), set()),
     (RegisterVolumesV2((volume("w", namespace="other"),)), set()),
     (DeregisterVolume("default", "v"), {"write"}),
+    (IfUnchanged(RegisterVolumes((volume("w"),)), {("default", "w"): 0}), {"write"}),
+    (IfUnchanged(RegisterVolumes((volume("w", namespace="other"),)), {("default", "w"): 0}), set()),
     (CreateVolumes((volume("w"),)), {"write"}),
     (CreateVolumes((volume("w", namespace="other"),)), set()),
     (RegisterAndExpand((volume("w"),)), {"write"}),

@@ -54,6 +54,7 @@ from volstore.core.nodes.rows import Drain, FullFingerprint, NodeInfo, NodePool,
 from volstore.core.state import State
 from volstore.core.store.levels import LEVEL, KnownMember, lacking, too_old
 from volstore.core.store.snapshot import MAGIC
+from volstore.core.volumes.cas import IfUnchanged
 from volstore.core.volumes.commands import RegisterVolumes
 
 OLD = KnownMember("s1", {"version": "0.1.0", "level": "8"})
@@ -166,6 +167,7 @@ def came_at(kind: type) -> int:
         PutJobPolicy("p", "", "", rules, JobAcl()),
         SetFacts("default", "v", {}),
         RegisterWithFacts(RegisterVolumes(()), {}),
+        IfUnchanged(RegisterVolumes(()), {}),
     )
     return level({type(command): command for command in plain}[kind])
 

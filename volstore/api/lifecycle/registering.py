@@ -17,6 +17,7 @@ from volstore.api.lifecycle import learning
 from volstore.api.lifecycle.asking import ask
 from volstore.api.lifecycle.operations import WAIT_SECONDS, Waiting
 from volstore.api.lifecycle.work import capabilities_of
+from volstore.api.volumes import cas
 from volstore.api.volumes.facts import FactsByVolume, with_facts
 from volstore.api.volumes.watch import work_of
 from volstore.core.attachments.rows import AttachmentKey
@@ -59,7 +60,9 @@ def unchecked(command: Registration) -> Warnings:
     return [(command.volumes[0].id, f"plugins check and expand at most {MOST} volumes of a request, so none of these")]
 
 
-async def register(call: http.Call, whole: RegisterVolumes, facts: FactsByVolume) -> tuple[int, Warnings]:
+async def register(
+    call: http.Call, whole: RegisterVolumes, facts: FactsByVolume, read_at: dict[Key, int]
+) -> tuple[int, Warnings]:
     """Check, register and expand the volumes. Returns the warnings, and an index at which all changes are visible.
     Raises ApiError if the request is refused."""
     strict, registry = call.query.flag("strict"), call.service.registry
@@ -80,7 +83,7 @@ async def register(call: http.Call, whole: RegisterVolumes, facts: FactsByVolume
         # register.
         return whole
 
-    done = await http.commit(call, RegisterAndExpand(*astuple(whole)), with_facts(prepare, facts))
+    done = await cas.commit(call, RegisterAndExpand(*astuple(whole)), with_facts(prepare, facts), read_at)
     await learning.note_homes(call, homes)
     ids = operations_in(done.outcome)
     keys = []

@@ -146,7 +146,7 @@ def _changes(call: http.Call, keys: Sequence[Key], index: int) -> Iterator[tuple
     for key in keys:
         if (row := state.volume(*key)) is not None and row.create_index != index:
             yield from ((row.id, text) for text in losses(state, row, index))
-            if call.service.settings.strict_register and state.recorder.table.last_index(key) == index:
+            if call.service.settings.strict_register is True and state.recorder.table.last_index(key) == index:
                 yield row.id, "it exists, and is changed, because strict_register doesn't refuse a create"
 
 
@@ -167,7 +167,7 @@ async def _before_create(call: http.Call, command: CreateVolumes) -> CreateVolum
     """Ask the drivers where the sources of clones lie and how large they are. Ask the same about existing volumes that
     the request would expand."""
     await http.unless(rewriting_refusal)(call, command)
-    if call.service.settings.strict_register:
+    if call.service.settings.strict_register is True:
         await call.barrier()
         await http.unless(_lost_secrets_refusal)(call, command)
     state = call.service.registry.state

@@ -19,8 +19,8 @@ from volstore.api.host_volumes.endpoints import list_host_volumes
 from volstore.api.lifecycle import registering
 from volstore.api.volume_backups.yielding import make_way
 from volstore.api.volumes import body as volume_body
-from volstore.api.volumes import views
-from volstore.api.volumes.body import REGISTER, WithMore, read_volumes
+from volstore.api.volumes import cas, views
+from volstore.api.volumes.body import REGISTER, Single, WithMore, read_volumes
 from volstore.api.volumes.facts import FactsByVolume, with_facts
 from volstore.api.volumes.lists import VOLUME, ChangesView, Page, VolumeLists
 from volstore.api.volumes.other_disks import TellingOfOtherDisks
@@ -33,13 +33,14 @@ from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes, rewriting_refusal
-from volstore.core.volumes.merging import check_merge
+from volstore.core.volumes.merging import STRICT_REGISTER, check_merge
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.volumes.validation import merge_form_refusal
 from volstore.core.wording import with_cure
 from volstore.formats.hcl import volume_file
 from volstore.http import toolkit as http
+from volstore.http.json.replies import WARNING
 from volstore.protocol.volume_facts import FAILOVER
 
 _EMPTY_LIST = b"[]"
@@ -149,19 +150,49 @@ def _read(call: http.Call) -> http.Query:
 
 
 async def _register(call: http.Call) -> http.Reply:
-    command, facts = await _put_in_slices(call) if call.cuts else _put_volumes(call, _given(call))
+    given = read_volumes(call.body) if call.batch is None else call.batch
+    # The Volumes API page calls a second register an error, while Nomad's clients change a volume in that way. Only
+    # the page sends a single volume as the body, so the body's form tells what the caller expects.
+    expects_new = isinstance(given, Single) and not call.query.given("cas")
+    if len(given) == 1 and call.ids:
+        given = (_named_by_path(given[0], call.ids[0]),)
+    command, facts = await _put_in_slices(call, given) if call.cuts else _put_volumes(call, given)
+    strictness = call.service.settings.strict_register
+    if call.only_if_absent or strictness is True or (strictness and expects_new):
+        command = replace(command, if_exists=412 if call.only_if_absent else 409)
     with TellingOfOtherDisks(call, command.volumes):
         try:
-            return await _register_volumes(call, command, facts)
+            reply = await _register_volumes(call, command, facts)
         except ApiError as error:
             error.text = with_cure(error.text)
+            if strictness == "single" and error.text.endswith(STRICT_REGISTER):
+                error.text += f". {_HOW_TO_CHANGE}"
             raise
+    if expects_new:
+        _warn_of_change(call, command.volumes[0], reply)
+    return reply
+
+
+_HOW_TO_CHANGE = (
+    'To change the volume, add ?cas=INDEX with the ModifyIndex that a read shows, or send it as {"Volumes": [...]}'
+)
+
+
+def _warn_of_change(call: http.Call, given: Volume, reply: http.Reply) -> None:
+    """Say in a header that the register has changed an existing volume. The answer's body stays as Nomad's."""
+    row = call.service.registry.state.volume(given.namespace, given.id)
+    if row is not None and row.create_index < int(reply.headers["X-Nomad-Index"]):
+        text = "this volume existed already, and the register has changed it; If-None-Match: * would have refused that"
+        reply.headers = {**reply.headers, WARNING: text}
 
 
 async def _register_volumes(call: http.Call, command: RegisterVolumes, facts: FactsByVolume) -> http.Reply:
+    if call.cuts and call.query.given("cas"):
+        raise ApiError(400, "validation: cas needs a batch that is written in one piece: send fewer volumes at once")
+    read_at = {} if call.cuts else cas.read_at(call, [(volume.namespace, volume.id) for volume in command.volumes])
     asks = registering.asks_plugins(call.service.registry.state, command)
     if asks and len(command.volumes) <= MOST and not call.cuts:
-        index, warnings = await registering.register(call, command, facts)
+        index, warnings = await registering.register(call, command, facts, read_at)
         answer = _Registered(call, warnings)
         answer.add(command)
         return http.Reply(
@@ -170,7 +201,7 @@ async def _register_volumes(call: http.Call, command: RegisterVolumes, facts: Fa
     answer = _Registered(call, registering.unchecked(command) if asks else [])
     if call.cuts:
         return await _register_in_pieces(call, command, facts, answer)
-    done = await http.commit(call, command, with_facts(_NOT_TOO_LARGE, facts))
+    done = await cas.commit(call, command, with_facts(_NOT_TOO_LARGE, facts), read_at)
     answer.add(command)
     return done.reply(answer.json(done.index))
 
@@ -178,22 +209,14 @@ async def _register_volumes(call: http.Call, command: RegisterVolumes, facts: Fa
 _NOT_TOO_LARGE: http.Prepare[RegisterVolumes] = http.unless(rewriting_refusal)
 
 
-def _given(call: http.Call) -> Sequence[Volume]:
-    volumes = read_volumes(call.body) if call.batch is None else call.batch
-    if len(volumes) == 1 and call.ids:
-        volumes = (_named_by_path(volumes[0], call.ids[0]),)
-    return volumes
-
-
 def _put_volumes(call: http.Call, given: Sequence[Volume]) -> tuple[RegisterVolumes, FactsByVolume]:
     volumes, empty, failover, facts = placed(given, call.query.namespace)
-    if_exists = 412 if call.only_if_absent else 409 if call.service.settings.strict_register else 0
-    return RegisterVolumes(volumes, call.query.flag("keep_secrets"), if_exists, empty, failover), facts
+    return RegisterVolumes(volumes, call.query.flag("keep_secrets"), empty=empty, failover=failover), facts
 
 
-async def _put_in_slices(call: http.Call) -> tuple[RegisterVolumes, FactsByVolume]:
+async def _put_in_slices(call: http.Call, given: Sequence[Volume]) -> tuple[RegisterVolumes, FactsByVolume]:
     """Return the same as `_put_volumes` for a large batch, and let other tasks run meanwhile."""
-    given, volumes = _given(call), list[Volume]()
+    volumes = list[Volume]()
     whole, facts = _put_volumes(call, ())
     with call.in_slices():
         for start in range(0, len(given), REGISTER.most):
@@ -336,11 +359,9 @@ def caller_rights(call: http.Call) -> Rights | None:
 
 
 async def _deregister(call: http.Call) -> http.Reply:
-    done = await http.commit(
-        call,
-        DeregisterVolume(call.query.namespace, call.path_id(MISSING_ID), call.query.flag("force")),
-        _before_deregister,
-    )
+    key = call.query.namespace, call.path_id(MISSING_ID)
+    command = DeregisterVolume(*key, call.query.flag("force"))
+    done = await cas.commit(call, command, _before_deregister, cas.read_at(call, [key]))
     return done.reply()
 
 
@@ -420,6 +441,7 @@ REGISTER_VOLUMES = http.Write(
     parameters=(
         http.NAMESPACE,
         http.Parameter("keep_secrets", "An existing volume keeps its secrets if none are given.", http.BOOLEAN),
+        cas.CAS,
         registering.STRICT,
         http.INDEX,
         http.WAIT,
@@ -436,7 +458,7 @@ DEREGISTER = http.Write(
     name="deregisterVolume",
     denial="csi-write-volume in {namespace}",
     summary="Deregister a volume",
-    parameters=(http.NAMESPACE, FORCE, http.INDEX, http.WAIT),
+    parameters=(http.NAMESPACE, FORCE, cas.CAS, http.INDEX, http.WAIT),
     statuses=(404,),
     reply=_deregister,
 )

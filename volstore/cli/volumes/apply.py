@@ -28,6 +28,7 @@ from volstore.cli.volumes.definitions import (
     listed,
     read_definitions,
 )
+from volstore.cli.volumes.readings import Readings
 from volstore.cli_common.arguments import LARGEST_FILE_BYTES, SingleDash, complete_volume, connected, read_file
 from volstore.cli_common.output import FORMS, Failed, complain, echo, failing, write_private
 from volstore.cli_common.terminal import progress
@@ -74,13 +75,19 @@ def apply(
     mount flags, so those in files are set each time, unless --secrets compares them; that takes the right to save a
     backup.
 
-    Whatever else is in a folder is skipped with a warning. A volume that is refused stops no other; the exit code is 1
-    then.
+    Whatever else is in a folder is skipped with a warning. A volume that somebody else changes meanwhile is refused. A
+    volume that is refused stops no other; the exit code is 1 then.
     """
     files, unreadable = files_in(paths)
     given = read_volumes(files, client.connection.namespace)
     with failing("reading volumes"):
-        there = definitions_of_backup(client, backup_key_file) if compare_secrets else _as_read(client, given.keys())
+        indexes = _indexes_beside(client, given.keys())
+        if compare_secrets:
+            there = definitions_of_backup(client, backup_key_file)
+        else:
+            # Of the volumes that are in no file, only their existence matters.
+            others: dict[Key, dict[str, Any]] = {key: {} for key in indexes if key not in given}
+            there = others | read_definitions(client, [key for key in indexes if key in given])
 
     changes = [change(definition, there.get(key), hidden=not compare_secrets) for key, definition in given.items()]
     namespaces = {namespace for namespace, _ in given}
@@ -93,7 +100,7 @@ def apply(
         _end_dry_run(changes, surplus)
     if surplus and not yes:
         _ask(len(surplus))
-    _do(client, changes, surplus)
+    _do(client, changes, surplus, Readings(indexes, there, hidden=not compare_secrets))
 
 
 def read_volumes(files: Sequence[str], namespace: str) -> dict[Key, dict[str, Any]]:
@@ -166,16 +173,15 @@ def _skip(entry: Path, why: str) -> None:
     complain(printable(f"Warning: skipped {entry}: {why}"))
 
 
-def _as_read(client: SyncClient, given: Collection[Key]) -> dict[Key, dict[str, Any]]:
-    """Read from the server the definitions of the given volumes. The other volumes in their namespaces are returned
-    too, with empty definitions, because only their existence matters."""
-    there: list[Key] = []
+def _indexes_beside(client: SyncClient, given: Collection[Key]) -> dict[Key, int]:
+    """Return the ModifyIndex of each volume in the namespaces of the given volumes."""
+    indexes: dict[Key, int] = {}
     for namespace in sorted({namespace for namespace, _ in given}):
-        there += [(namespace, row["ID"]) for row in listed(client, "/v1/volumes", type="csi", namespace=namespace)]
+        rows = listed(client, "/v1/volumes", type="csi", namespace=namespace)
+        indexes |= {(namespace, row["ID"]): row["ModifyIndex"] for row in rows}
         if not client.of_volstore:
             raise Failed(f"Error: {client.connection.address} is no volstore; register volumes there one by one")
-    others: dict[Key, dict[str, Any]] = {key: {} for key in there if key not in given}
-    return others | read_definitions(client, [key for key in there if key in given])
+    return indexes
 
 
 def _show(changes: Sequence[Change], surplus: Sequence[Key]) -> None:
@@ -218,7 +224,7 @@ def _ask(count: int) -> None:
         raise Failed("Nothing was changed")
 
 
-def _do(client: SyncClient, changes: Sequence[Change], surplus: Sequence[Key]) -> None:
+def _do(client: SyncClient, changes: Sequence[Change], surplus: Sequence[Key], readings: Readings) -> None:
     """Register and deregister, and print the results. Raises Failed if something failed."""
     from volstore.cli.volumes.bulk import REMOVED, deregister, register
 
@@ -227,7 +233,7 @@ def _do(client: SyncClient, changes: Sequence[Change], surplus: Sequence[Key]) -
     wanted = [change for change in changes if change.kind != SAME]
     try:
         with progress("Applying volumes", len(wanted) + len(surplus)) as show:
-            for kind, name, refusal in chain(register(client, wanted), deregister(client, surplus)):
+            for kind, name, refusal in chain(register(client, wanted, readings), deregister(client, surplus, readings)):
                 if refusal:
                     complain(f"Error: {name}: {refusal}")
                 done[_REFUSED if refusal else kind] += 1

@@ -8,23 +8,27 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from http import HTTPStatus
 from itertools import groupby
 from typing import NamedTuple, TypeVar
 
-from volstore.cli.volumes.definitions import CHANGED, CREATED, Change, Key, change
+from volstore.cli.volumes.definitions import CHANGED, CREATED, SAME, Change, Key, change
 from volstore.cli.volumes.operations import wait_for
+from volstore.cli.volumes.readings import Readings
 from volstore.cli_common.output import show_warnings
 from volstore.client import HttpError, OperationFailed, SyncClient, segment
 from volstore.formats.hcl.volume_file import definition
 from volstore.http.json.reader import weight_at_most
+from volstore.protocol import refusals
 from volstore.protocol.volume_facts import FACTS
 
 T = TypeVar("T")
 
-_MOST_ROWS, _MOST_BYTES, _MOST_VALUES = 500, 300_000, 10_000
+_MOST_ROWS, _MOST_BYTES, _MOST_VALUES = 400, 300_000, 10_000
 """These bounds keep a request within a server's limits of 1,000 rows, 1 MiB and 20,000 values. They leave a margin,
-because an allocation's IDs count twice there, and so does a row with text beyond ASCII."""
+because an allocation's IDs count twice there, and so does a row with text beyond ASCII. The rows' indexes in `cas` also
+fit into a URL of 8 KiB."""
 _MOST_EXPANDED = 100
 """A server grows no disk for a request with more volumes than this."""
 _OF_ONE_VOLUME = (
@@ -32,12 +36,16 @@ _OF_ONE_VOLUME = (
     HTTPStatus.NOT_FOUND,
     HTTPStatus.CONFLICT,
     HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
+    HTTPStatus.REQUEST_URI_TOO_LONG,
 )
 """A refusal with one of these statuses may be due to a single volume of the request."""
 
 _FACT_NAMES = frozenset(fact.api_name for fact in FACTS)
 
 REMOVED = "-"
+_OVERTAKEN = (
+    "somebody else has just changed this volume; run the command again with --dry-run to see what would change now"
+)
 
 
 class Outcome(NamedTuple):
@@ -49,29 +57,39 @@ class Outcome(NamedTuple):
     refusal: str = ""
 
 
-def register(client: SyncClient, changes: Iterable[Change]) -> Iterator[Outcome]:
-    """Register the volumes. A volume whose change includes no secrets keeps its stored secrets. Raises ClientError for
-    an error that concerns all volumes."""
+def register(client: SyncClient, changes: Iterable[Change], readings: Readings | None = None) -> Iterator[Outcome]:
+    """Register the volumes. A volume whose change includes no secrets keeps its stored secrets. With `readings`, a
+    volume that somebody else has changed meanwhile is refused. Raises ClientError for an error that concerns all
+    volumes."""
 
     def apart(change: Change) -> tuple[str, bool, bool]:
         return change.key[0], change.kind != CREATED and "Secrets" not in change.body, change.grows
 
     for (namespace, keep, grows), group in groupby(sorted(changes, key=apart), key=apart):
         for batch in batches(group, lambda change: change.body, _MOST_EXPANDED if grows else _MOST_ROWS):
-            yield from _put(client, namespace, batch, keep_secrets=keep)
+            yield from _put(client, namespace, batch, readings, keep_secrets=keep)
 
 
-def deregister(client: SyncClient, keys: Iterable[Key]) -> Iterator[Outcome]:
+def deregister(client: SyncClient, keys: Iterable[Key], readings: Readings | None = None) -> Iterator[Outcome]:
     """Deregister the volumes. Raises ClientError for an error that concerns all of them."""
     for namespace, id in keys:
         refusal = ""
+        delete = partial(client.delete, f"/v1/volume/csi/{segment(id)}", namespace=namespace)
         try:
-            client.delete(f"/v1/volume/csi/{segment(id)}", namespace=namespace)
+            _send(delete, [(namespace, id)], readings)
         except HttpError as error:
             if error.status not in (*_OF_ONE_VOLUME, HTTPStatus.FORBIDDEN):
                 raise
-            refusal = str(error)
+            refusal = _words(error)
         yield Outcome(REMOVED, f"{namespace}/{id}", refusal)
+
+
+def _send(request: Callable[..., T], keys: Sequence[Key], readings: Readings | None) -> T:
+    return request() if readings is None else readings.send(keys, request)
+
+
+def _words(error: HttpError) -> str:
+    return _OVERTAKEN if error.reason == refusals.CHANGED else str(error)
 
 
 def batches(
@@ -92,21 +110,27 @@ def batches(
         yield batch
 
 
-def _put(client: SyncClient, namespace: str, batch: Sequence[Change], *, keep_secrets: bool) -> Iterator[Outcome]:
+def _put(
+    client: SyncClient, namespace: str, batch: Sequence[Change], readings: Readings | None, *, keep_secrets: bool
+) -> Iterator[Outcome]:
     """Register a batch. A server registers all volumes of a request or none, so a batch that is refused because of a
     single volume is sent again in two halves."""
     keep = {"keep_secrets": "true"} if keep_secrets else {}
+    put = partial(
+        client.put, "/v1/volumes", {"Volumes": [planned.body for planned in batch]}, namespace=namespace, **keep
+    )
     try:
-        answer = client.put(
-            "/v1/volumes", {"Volumes": [planned.body for planned in batch]}, namespace=namespace, **keep
-        )
+        answer = _send(put, [planned.key for planned in batch], readings)
     except HttpError as error:
-        if error.status == HTTPStatus.FORBIDDEN or (error.status in _OF_ONE_VOLUME and len(batch) == 1):
-            yield from (Outcome(planned.kind, planned.name, str(error)) for planned in batch)
+        has_moved = error.reason == refusals.CHANGED and len(batch) == 1
+        if has_moved and readings is not None and (again := readings.planned_again(client, batch[0])):
+            yield from register(client, [again] if again.kind != SAME else [], readings)
+        elif error.status == HTTPStatus.FORBIDDEN or (error.status in _OF_ONE_VOLUME and len(batch) == 1):
+            yield from (Outcome(planned.kind, planned.name, _words(error)) for planned in batch)
         elif error.status in _OF_ONE_VOLUME:
             middle = len(batch) // 2
             for half in (batch[:middle], batch[middle:]):
-                yield from _put(client, namespace, half, keep_secrets=keep_secrets)
+                yield from _put(client, namespace, half, readings, keep_secrets=keep_secrets)
         else:
             raise
         return

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from volstore.protocol.refusals import NO_LEADER, NOT_APPLIED
+from volstore.protocol.refusals import NEEDS_UPGRADE, NO_LEADER, NOT_APPLIED
 
 
 class ApiError(Exception):
@@ -46,7 +46,7 @@ class NotKnownToAll(ApiError):
     """A member runs a release that doesn't know this command, so nothing was proposed."""
 
     def __init__(self, text: str) -> None:
-        super().__init__(503, text, retry_after=10)
+        super().__init__(503, text, NEEDS_UPGRADE, retry_after=10)
 
 
 class Overloaded(ApiError):

@@ -37,6 +37,7 @@ RETAKEN = ("name", "clone_id", "snapshot_id", "parameters", "topologies", "reque
 """A register may change these fields only if the volume is unused and is given with top-level modes."""
 CLEARED = ("context", "parameters", "topologies")
 """Such a register clears these fields if they are given as empty."""
+STRICT_REGISTER = "this server has strict_register on"
 _identifying = attrgetter("name", "external_id", "clone_id", "snapshot_id", "plugin_id", "parameters")
 _Kind = tuple[str, tuple[volume_rows.Capability, ...], volume_rows.TopologyRequest | None, dict[str, str]]
 
@@ -85,7 +86,7 @@ def check_merge(state: State, command: Registration, *, as_nomad: bool = False) 
 
 
 def _exists(volume: volume_rows.Volume, status: int) -> Refusal:
-    why = "this request may only create volumes" if status == 412 else "this server has strict_register on"
+    why = "this request may only create volumes" if status == 412 else STRICT_REGISTER
     return Refusal(status, f"volume {volume.id} already exists in namespace {short(volume.namespace)}, and {why}")
 
 

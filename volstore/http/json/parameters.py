@@ -25,6 +25,12 @@ _INT32_MAX = 2**31 - 1
 _DIGITS = re.compile(r"[0-9]{1,10}")
 
 
+def _index(name: str, text: str) -> int:
+    if not (text.isascii() and text.isdigit()) or len(text) > 20 or int(text) > _UINT64_MAX:
+        raise ApiError(400, f'Invalid {name}: "{printable(text, 32)}"; expected a whole number from 0')
+    return int(text)
+
+
 class Parameters:
     """A decoded query string. Only `topic` may be repeated with different values."""
 
@@ -103,11 +109,11 @@ class Parameters:
     def index_in(self, name: str) -> int:
         """The index in this parameter; 0 if the parameter is absent."""
         text = self.text(name)
-        if not text:
-            return 0
-        if not (text.isascii() and text.isdigit()) or len(text) > 20 or int(text) > _UINT64_MAX:
-            raise ApiError(400, f'Invalid {name}: "{printable(text, 32)}"; expected a whole number from 0')
-        return int(text)
+        return _index(name, text) if text else 0
+
+    def indexes_in(self, name: str) -> list[int]:
+        """The indexes in this parameter, which are separated by commas. An empty parameter is an error."""
+        return [_index(name, text) for text in self.text(name).split(",")]
 
     @property
     def wait(self) -> float:

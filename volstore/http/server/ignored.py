@@ -179,7 +179,8 @@ class Ignored:
             texts = [*texts, f"the field {_quoted(names)} is unknown, and is ignored"]
         if not texts:
             return
-        reply.headers = {**reply.headers, WARNING: "; ".join(texts).encode("ascii", "backslashreplace").decode()}
+        header = "; ".join(filter(None, (reply.headers.get(WARNING), *texts)))
+        reply.headers = {**reply.headers, WARNING: header.encode("ascii", "backslashreplace").decode()}
         if reply.json is not None and reply.status == 200 and _has_warnings(self._endpoint.answer):
             answer = msgspec.json.decode(reply.json.raw, type=dict[str, msgspec.Raw])
             earlier = msgspec.json.decode(answer.get("Warnings", b'""'))

@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 from volstore.common.settings import ConfigError, Given
 from volstore.common.text import host_and_port, join_address
@@ -78,7 +78,7 @@ class AgentConfig:
     region: str
     datacenter: str
     ui: bool
-    strict_register: bool = False
+    strict_register: bool | Literal["single"] = False
     tls_ca_file: Path | None
     tls_cert_file: Path | None
     tls_key_file: Path | None

@@ -141,6 +141,10 @@ def switch(text: str) -> bool:
     return one_of("true", "false")(text) == "true"
 
 
+def _strictness(text: str) -> bool | str:
+    return text if one_of("true", "false", "single")(text) == "single" else switch(text)
+
+
 def _log_format(text: str) -> str:
     """Parse the log format. Users call it "text" and `AgentConfig` calls it "console", so both words are accepted."""
     return "console" if text == "console" or one_of("text", "json")(text) == "text" else "json"
@@ -227,10 +231,13 @@ SETTINGS: tuple[Setting, ...] = (
     Setting(
         "strict_register",
         "BOOL",
-        switch,
-        "Refuse to register a volume whose ID exists, with status 409. Set this on every server.",
+        _strictness,
+        "Refuse to register a volume whose ID exists, with status 409. The variable and the key also take the value "
+        "single, which refuses only a body that is a single volume, unless the request has cas. Set this on every "
+        "server.",
         "false",
         switch=True,
+        words=("single",),
     ),
     Setting(
         "tls_ca_file",

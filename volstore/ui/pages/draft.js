@@ -1,7 +1,7 @@
 /** The volume that somebody writes. It has the API's fields, so those that the form doesn't show aren't lost. */
 
 import { to, volumeAddress } from '../address.js'
-import { ask } from '../api.js'
+import { ask, attempt, get, Refused, segment } from '../api.js'
 import { confirm } from '../parts/action.js'
 import { draw } from '../showing.js'
 import { counted } from '../words.js'
@@ -88,8 +88,15 @@ export function submit() {
     does: `${verb} now`,
     danger: false,
     act: async () => {
-      const body = { Volumes: many.length ? many : [{ ...draft, ...maps }] }
-      await ask('volumes', { method: 'PUT', query: { namespace: draft.Namespace, keep_secrets: keepSecrets }, body })
+      /** @param {number} [cas] */
+      const send = (cas) =>
+        ask('volumes', {
+          method: 'PUT',
+          query: { namespace: draft.Namespace, keep_secrets: keepSecrets, cas },
+          body: { Volumes: many.length ? many : [{ ...draft, ...maps }] },
+        })
+      // A file isn't based on a read, so there is no index to compare.
+      await (writing.source.trim() ? send() : sendIfUnchanged(send))
       writing.of = ''
       location.hash = many.length
         ? to(['volumes'], { sort: 'changed', order: 'down' })
@@ -97,6 +104,39 @@ export function submit() {
     },
   })
 }
+
+/**
+ * Send the draft, unless somebody has changed the volume since the form was filled.
+ * @param {(cas?: number) => Promise<unknown>} send
+ */
+async function sendIfUnchanged(send) {
+  const { draft, there } = writing
+  const { error } = await attempt(send(there?.ModifyIndex ?? 0))
+  if (!error) return
+  const reason = error instanceof Refused ? error.reason : ''
+  // The servers take `cas` only once all of them are upgraded, and the form must work until then too.
+  if (reason === 'needs-upgrade') return send()
+  if (reason !== 'changed') throw error
+  const { value: now } = await attempt(get(`volume/csi/${segment(draft.ID)}`, { namespace: draft.Namespace }))
+  if (!now) throw error
+  writing.there = now
+  if (!there) throw new Error('A volume with this ID exists. Confirm again to change that volume.')
+  const changed = REPEATED.split(' ').filter((name) => !isSame(now[name], there[name]))
+  const typed = edited()
+  // A claim moves the index too. No read shows whether it was a claim or a change of the secrets.
+  if (!changed.length && !typed.includes('Secrets')) return send(now.ModifyIndex)
+  for (const name of changed.filter((name) => !typed.includes(name) && isSame(draft[name], there[name]))) {
+    draft[name] = now[name]
+    if (MAPS.includes(name)) writing.lines[name] = asLines(now[name])
+  }
+  throw new Error(
+    `Somebody has just changed ${changed.length ? changed.join(' and ') : 'or claimed this volume'}. ` +
+      'Confirm again to write your changes over that; the fields that you haven’t edited keep their new values.',
+  )
+}
+
+/** @param {unknown} one @param {unknown} other */
+const isSame = (one, other) => JSON.stringify(one) === JSON.stringify(other)
 
 /** @param {string} lines */
 const entries = (lines) =>
