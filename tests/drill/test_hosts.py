@@ -11,6 +11,7 @@ import pytest
 from tests.drill.helpers import left_of
 from volstore.drill.hosts import records
 from volstore.drill.hosts.records import Record
+from volstore.drill.hosts.scenarios import SCENARIOS
 from volstore.drill.targets import namespaces
 
 A = [Record("a/1", number, 1.0 + number) for number in (1, 2, 3)]
@@ -74,3 +75,22 @@ def test_a_host_that_writes_on_is_turned_off_before_the_next_begins(tmp_path):
     assert result["outage"] is not None
     assert (result["synced"] > 0, len(result["fenced"]), running.returncode) == (True, 1, int(not result["passed"]))
     assert left_of(running.pid) == []
+
+
+@pytest.mark.parametrize(
+    ("scenario", "since", "answering", "wrong"),
+    [
+        ("host-failover", 4.5, "h2 h3", ""),
+        ("host-failover", 2.5, "h1 h2 h3", "the server of h1 went on answering; the writer on h1 went on writing"),
+        ("host-partition", 2.5, "h2 h3", ""),
+        ("host-partition", 2.5, "h1 h3", "the server of h2 fell silent; the server of h1 went on answering"),
+        ("host-partition", 4.5, "h2 h3", "the writer on h1 stopped at once"),
+        ("host-storage", 4.5, "h1 h2 h3", ""),
+        ("host-storage", 2.5, "h1 h2 h3", "the writer on h1 went on writing"),
+        ("host-storage", 4.5, "h2 h3", "the server of h1 fell silent"),
+    ],
+)
+def test_a_fault_of_a_host_must_have_the_effect_that_its_scenario_describes(scenario, since, answering, wrong):
+    synced = [record._replace(writer="h1/1") for record in A]
+    check = records.took_effect(SCENARIOS[scenario], "h1", since, synced, answering.split())
+    assert (check.passed, check.detail.partition("as planned: ")[2]) == (not wrong, wrong)

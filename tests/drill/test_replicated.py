@@ -87,6 +87,19 @@ def test_a_move_without_a_fault_is_no_takeover(hosts):
     assert hosts.failed_checks() == ["takeover"]
 
 
+def test_the_wrong_host_is_told_of(hosts, monkeypatch):
+    monkeypatch.setattr(replicated, "_WRONG_HOST_SECONDS", 0.0)
+    copies = [Copy("a", "a", "current"), Copy("b", "b", "current")]
+    hosts.client.copies.side_effect = lambda *_, **__: SimpleNamespace(copies=copies)
+
+    def obey(words):
+        if "Now cut" in words:
+            copies[1] = Copy("b", "b", "away")
+
+    (check,) = asyncio.run(replicated.rehearse(None, ("a", "b"), hosts.folder, obey)).checks
+    assert (check.passed, check.detail) == (False, "b is away, and a goes on writing: the wrong host was broken")
+
+
 def test_without_ssh_no_volume_is_made(hosts):
     hosts.program("ssh", "echo Permission denied; exit 255")
     with pytest.raises(TargetError, match="Permission denied"):

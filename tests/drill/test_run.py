@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import io
+import json
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from rich.console import Console
 
+from volstore.drill.exchange import Answer
 from volstore.drill.progress import Progress
-from volstore.drill.run import Recovery, carried_out, healthy_again, possible, rehearse
+from volstore.drill.run import Recovery, carried_out, healthy_again, possible, rehearse, wait_until_healthy
 from volstore.drill.scenario import Gauntlet, LoadSettings, Objective, Scenario, Step
 from volstore.drill.targets.local import LocalTarget
-from volstore.drill.targets.target import Fault, FaultKind, TargetError
+from volstore.drill.targets.target import Fault, FaultKind, TargetError, TargetServer
 
 pytestmark = pytest.mark.xdist_group("drills")  # every drill removes what dead ones left on the machine
 LENIENT = Objective(None, None, None, "machines of tests are slow")
@@ -72,8 +76,11 @@ async def test_a_node_that_a_step_left_broken_is_healed_by_a_later_one_or_at_the
         Step(None, lasts=0.1),
         Step(FaultKind.BACKUP, "s1"),
     )
-    result = await rehearse(scenario(*steps), target, 1, Progress(None, ""))
+    shown = io.StringIO()
+    with Progress(Console(file=shown, force_terminal=True, color_system=None), "the drill") as progress:
+        result = await rehearse(scenario(*steps), target, 1, progress)
     assert result.passed, result.checks
+    assert "answering" in shown.getvalue().rsplit("the drill\n", 1)[1], "clients that have stopped see no outage"
     assert target.done == ["do pause of s1", "heal pause of s1", "do backup of s1", "heal backup of s1", "stop"]
     assert [event.text for event in result.events if event.what == "fault"] == [
         "pause of s1, which leads",
@@ -100,6 +107,34 @@ async def test_a_node_that_cannot_start_is_told_with_its_log(tmp_path: Path) -> 
     with pytest.raises(TargetError, match=r"s1 could not be started: .*see the end of .*s1\.log"):
         await rehearse(scenario(Step(FaultKind.KILL, "leader", 1.0)), target, 1, Progress(None, ""))
     assert "must be above 3 heartbeats" in (tmp_path / "s1.log").read_text()
+
+
+class Starting:
+    """Stands for two servers under load. s2 answers from the second look on, and then applies two entries for each
+    new one."""
+
+    def __init__(self) -> None:
+        self.looks = self.lag = 0
+
+    async def ask(self, method: str, url: str, path: str, within: float) -> Answer:
+        self.looks += url == "s1"
+        if url == "s2" and self.looks == 1:
+            return Answer(None)
+        committed = 10 if self.looks == 1 else 1000 + 100 * self.looks
+        applied = committed if url == "s1" else min(committed, 200 * self.looks)
+        self.lag = committed - applied
+        said = {"fault": "", "role": "follower", "leader": "s1", "peers": []}
+        return Answer(200, json.dumps(said | {"commit_index": committed, "applied_index": applied}).encode())
+
+
+async def test_a_server_that_started_late_is_healthy_only_near_the_present_end_of_the_log(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("volstore.drill.run._LOOK_EVERY", 0.002)
+    monkeypatch.setattr("volstore.drill.run._ROUND", 0.001)
+    servers = Starting()
+    assert await wait_until_healthy(servers, [TargetServer(name, name) for name in ("s1", "s2")], 30.0) == ""
+    assert servers.lag == 0
 
 
 def test_a_gauntlet_does_with_what_can_be_had(tmp_path: Path) -> None:

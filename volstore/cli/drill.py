@@ -372,9 +372,11 @@ def _interruptibly(
 
 def _tell(scenario: str, checks: Sequence[Check], passed: bool, report: Path) -> None:
     echo()
-    table(["", "Check", "Found"], [["ok" if c.passed else "failed", c.name, c.detail] for c in checks])
+    words = ["unproven" if check.unproven else "ok" if check.passed else "failed" for check in checks]
+    table(["", "Check", "Found"], [[word, c.name, c.detail] for word, c in zip(words, checks, strict=True)])
     for check in checks:
         for line in check.history:
             echo(f"  {line}")
     echo()
-    echo(f"{scenario} {'passed' if passed else 'FAILED'}; the report is {report}")
+    verdict = "passed, but a fault is unproven" if "unproven" in words else "passed"
+    echo(f"{scenario} {verdict if passed else 'FAILED'}; the report is {report}")

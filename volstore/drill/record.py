@@ -143,13 +143,38 @@ class Outage:
 class Check:
     """One promise, and whether it held.
 
-    If it didn't, `history` has the lines of a short history that shows the violation.
+    If it didn't, `history` has the lines of a short history that shows the violation. A check that is `unproven` has
+    passed, but couldn't see everything that it looks for.
     """
 
     name: str
     passed: bool
     detail: str
     history: list[str] = field(default_factory=list)
+    unproven: bool = False
+
+
+class Verdict(StrEnum):
+    """Whether a fault was seen. `REFUTED` means that it had no effect, or that it struck another server."""
+
+    PROVEN = "proven"
+    UNPROVEN = "unproven"
+    REFUTED = "refuted"
+
+
+@dataclass(frozen=True, slots=True)
+class Proof:
+    """What the drill saw of the fault that began at `at`. `commands` are those that should have made the fault."""
+
+    fault: str
+    at: float
+    verdict: Verdict
+    detail: str
+    commands: list[str] = field(default_factory=list)
+
+    def __str__(self) -> str:
+        word = "didn't happen as planned" if self.verdict is Verdict.REFUTED else f"is {self.verdict}"
+        return f"{self.fault} {word}: {self.detail}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,10 +198,15 @@ class Result:
     outages: list[Outage]
     checks: list[Check]
     absences: list[Absence] = field(default_factory=list)
+    proofs: list[Proof] = field(default_factory=list)
 
     @property
     def passed(self) -> bool:
         return all(check.passed for check in self.checks)
+
+    @property
+    def unproven(self) -> bool:
+        return any(check.unproven for check in self.checks)
 
 
 # Writes a drill's record to a file while the drill runs, so that it survives a crash.

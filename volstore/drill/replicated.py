@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import secrets
 import shlex
 import time
@@ -25,6 +26,7 @@ PATIENCE_SECONDS = 900.0
 """Each step may take this long, because a person may have to walk to a machine, and the machine may have to boot."""
 _COMMAND_SECONDS = 60.0
 _STOP_SECONDS = 20.0
+_WRONG_HOST_SECONDS = 10.0
 _LOOK_EVERY = 0.5
 _SHOWN = 5
 _NAMESPACE = "default"
@@ -115,6 +117,7 @@ class _Drill:
     def __init__(self, client: Client, first: _Writer, second: _Writer, *, tell: Callable[[str], None]) -> None:
         self._client, self._first, self._second, self._tell = client, first, second, tell
         self._volume = f"drill-{secrets.token_hex(4)}"
+        self._away_since = math.inf
 
     @contextlib.asynccontextmanager
     async def scratch_volume(self) -> AsyncIterator[None]:
@@ -148,9 +151,12 @@ class _Drill:
                 raise TargetError(f"{second.host} isn't ready to take over; see {second.log}")
             self._tell(f"{first.host} writes, and {second.host} stands by.")
             self._tell(f"Now cut the power of {first.host}, or pull its network cables.")
-            if not await self._wait(second.has_written, second):
+            if await self._wait(self._has_an_outcome, second) and not second.synced:
+                wrong = f"{second.host} is away, and {first.host} goes on writing: the wrong host was broken"
+                return ReplicatedResult(None, len(first.synced), [Check("takeover", False, wrong)])
+            if not second.synced:
                 return ReplicatedResult(None, len(first.synced), [Check("takeover", False, "no other host wrote")])
-            has_failed = not await self._is_in_step()
+            has_failed = await self._state_of(first) != "current"
             self._tell(f"{second.host} has taken over. Now bring {first.host} back.")
             is_whole = await self._wait(self._is_in_step, second)
         return self._judge(has_failed=has_failed, is_whole=is_whole)
@@ -169,6 +175,20 @@ class _Drill:
 
     async def _copies(self) -> list[Copy]:
         return (await self._client.copies(self._volume, namespace=_NAMESPACE)).copies
+
+    async def _state_of(self, writer: _Writer) -> str:
+        return next((copy.state for copy in await self._copies() if copy.node_name == writer.host), "current")
+
+    async def _has_an_outcome(self) -> bool:
+        """Whether the second host has taken over, or has been away for a while in which the first host wrote on."""
+        if self._second.synced:
+            return True
+        try:
+            is_away = await self._state_of(self._second) == "away"
+        except ClientError:  # The broken host may have run the leader.
+            return False
+        self._away_since = min(self._away_since, time.monotonic()) if is_away else math.inf
+        return max(self._first.synced.values()) > self._away_since + _WRONG_HOST_SECONDS
 
     async def _is_in_step(self) -> bool:
         return all(copy.state == "current" for copy in await self._copies())

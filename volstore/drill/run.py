@@ -5,6 +5,7 @@ record. Whatever happens, it heals and stops the cluster.
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import platform
 import time
@@ -17,9 +18,11 @@ from typing import Any, Protocol, TypeVar
 from volstore.drill.checks.final_state import Final, read_finals
 from volstore.drill.checks.outage import outages
 from volstore.drill.checks.promises import judge
+from volstore.drill.checks.proofs import prove, took_effect
 from volstore.drill.exchange import Exchange
+from volstore.drill.faults.witness import Witness
 from volstore.drill.load import Load
-from volstore.drill.record import Check, Event, Moment, Request, Result
+from volstore.drill.record import Check, Event, Moment, Proof, Request, Result, Verdict
 from volstore.drill.scenario import Gauntlet, Scenario, Step, chosen, draw, fault_of
 from volstore.drill.targets.target import Fault, FaultKind, Target, TargetError, TargetServer
 from volstore.drill.timeouts import fitted, read_timeout
@@ -29,16 +32,20 @@ from volstore.drill.timeouts import fitted, read_timeout
 
 _LOOK_EVERY = 0.1
 _WITHIN = 2.0
+_ROUND = 1.0
 
 
 async def wait_until_healthy(exchange: Exchange, servers: Sequence[TargetServer], seconds: float) -> str:
-    """Wait until all `servers` are connected, agree on the leader, and have applied what is committed now.
+    """Wait until all `servers` are connected, agree on the leader, and have caught up.
+
+    The target is what is committed once all servers answer. If a server needs more than _ROUND seconds to apply that,
+    the load has written much more meanwhile, so a new target is set.
 
     Returns "", or what is still wrong after `seconds`.
     """
     loop = asyncio.get_running_loop()
     end = loop.time() + seconds
-    least, names = 0, {server.name for server in servers}
+    least, since, names = 0, -math.inf, {server.name for server in servers}
     while True:
         answers = await asyncio.gather(
             *(exchange.ask("GET", server.url, "/v1/operator/node", within=_WITHIN) for server in servers)
@@ -46,7 +53,9 @@ async def wait_until_healthy(exchange: Exchange, servers: Sequence[TargetServer]
         said = {
             server.name: answer.json() for server, answer in zip(servers, answers, strict=True) if answer.status == 200
         }
-        least = least or max((status["commit_index"] for status in said.values()), default=0)
+        if len(said) < len(servers) or loop.time() > since + _ROUND:
+            least = max((status["commit_index"] for status in said.values()), default=0)
+            since = loop.time() if len(said) == len(servers) else -math.inf
         wrong = [f"{server.name} does not answer" for server in servers if server.name not in said]
         wrong += [line for name, status in said.items() for line in _wrong(name, status, least, names)]
         leaders = {status["leader"] for status in said.values()}
@@ -72,6 +81,8 @@ def _wrong(name: str, said: dict[str, Any], least: int, names: set[str]) -> list
     peers = [peer["server"] for peer in said["peers"]]
     if lost := [peer["name"] for peer in peers if peer["status"] != "alive" and peer["name"] in names]:
         found.append(f"{name} has no connection to {' and '.join(lost)}")
+    if not said.get("caught_up", True):
+        found.append(f"{name} is still catching up")
     if said["applied_index"] < least:
         found.append(f"{name} has applied {said['applied_index']} of {least} log entries")
     return found
@@ -103,6 +114,7 @@ def conclude(
     finals: Sequence[Final],
     events: list[Event],
     recoveries: Sequence[Recovery],
+    proofs: Sequence[Proof],
     ended_early: str,
 ) -> Result:
     """Return the result of a drill whose load has ended. `target` is a description of the cluster.
@@ -137,7 +149,8 @@ def conclude(
         events=events,
         outages=found,
         absences=list(load.absences),
-        checks=[*checks, healthy_again(recoveries), carried_out(ended_early)],
+        checks=[*checks, took_effect(proofs), healthy_again(recoveries), carried_out(ended_early)],
+        proofs=list(proofs),
     )
 
 
@@ -231,6 +244,15 @@ async def _finish(ending: Coroutine[Any, Any, T]) -> T:
     return task.result()
 
 
+@dataclass(eq=False, slots=True)
+class _Standing:
+    """A fault that isn't healed yet. `is_done` says that its command has succeeded."""
+
+    fault: Fault
+    witness: Witness
+    is_done: bool = False
+
+
 class _Drill:
     def __init__(
         self,
@@ -249,7 +271,8 @@ class _Drill:
         self._began = time.monotonic()
         self._started = time.time()
         self._events: list[Event] = []
-        self._standing: list[tuple[Fault, tuple[str, ...]]] = []
+        self._standing: list[_Standing] = []
+        self._proofs: list[Proof] = []
         self._recoveries: list[Recovery] = []
         self._ended_early = ""
         self._load: Load | None = None
@@ -290,6 +313,9 @@ class _Drill:
             self._ended_early = str(error)
             self._happened(Event(self.now(), "note", f"the drill ends early: {error}"))
             await self._heal_standing(load, at_last=True)
+        # The silence of clients that have stopped is no outage.
+        self._ticking.cancel()
+        self.progress.tick(replace(load.rates(), write_silence=0.0, read_silence=0.0))
         self._phase("waiting for the last requests")
         await load.stop()
         self._phase("reading the final state of every server")
@@ -310,6 +336,8 @@ class _Drill:
             failures = await self.target.heal_all()
         finally:
             try:
+                for standing in self._standing:
+                    await standing.witness.stop()
                 if self._load is not None:
                     await self._load.stop(at_once=True)
                 if self._exchange is not None:
@@ -341,8 +369,9 @@ class _Drill:
             await asyncio.sleep(step.lasts)
             return
         if step.heals:
-            for fault, names in [standing for standing in self._standing if standing[0].kind is step.kind]:
-                await self._heal(load, fault, names)
+            for standing in [standing for standing in self._standing if standing.fault.kind is step.kind]:
+                await self._heal(load, standing)
+                self._must_be_as_planned()
             return
         groups = chosen(
             step.target, [server.name for server in self.target.nodes], await self._leader(load), self._random
@@ -350,10 +379,20 @@ class _Drill:
         for names in groups:
             fault = fault_of(step, names)
             self._phase(f"{fault}")
-            await self._break(load, fault)
+            standing = await self._break(load, fault)
             if step.lasts is not None:
                 await asyncio.sleep(step.lasts)
-                await self._heal(load, fault, names)
+                await self._heal(load, standing)
+                self._must_be_as_planned()
+
+    def _must_be_as_planned(self) -> None:
+        """Raises TargetError after a refuted fault, because a command that strikes another server could break the
+        majority the next time."""
+        if refuted := [proof.fault for proof in self._proofs if proof.verdict is Verdict.REFUTED]:
+            raise TargetError(f"no further step was taken after {refuted[0]}, which didn't happen as planned")
+
+    def _silent(self) -> set[str]:
+        return {name for standing in self._standing if standing.fault.kind.silences for name in standing.fault.nodes}
 
     async def _leader(self, load: Load) -> str:
         end = self.now() + LEADER_WITHIN
@@ -363,10 +402,16 @@ class _Drill:
             await asyncio.sleep(0.02)
         return load.leader
 
-    async def _break(self, load: Load, fault: Fault) -> None:
+    async def _break(self, load: Load, fault: Fault) -> _Standing:
         if why := self.target.cannot(fault):
             raise TargetError(f"{fault} is impossible: {why}")
-        self._standing.append((fault, fault.nodes))
+        assert self._exchange is not None
+        standing = _Standing(fault, Witness(fault, self.target.nodes, self._exchange, self.now))
+        await standing.witness.begin(self._silent())
+        for other in self._standing:
+            other.witness.overlaps(fault)
+            standing.witness.overlaps(other.fault)
+        self._standing.append(standing)
         leads = [name for name in fault.nodes if name == load.leader]
         text = f"{fault}, which leads" if leads == list(fault.nodes) else str(fault)
         if fault.kind.silences:
@@ -375,16 +420,22 @@ class _Drill:
         alone = fault.nodes[0] if len(fault.nodes) == 1 else None
         self._happened(Event(self.now(), "fault", text, alone, fault.nodes))
         await self.target.do(fault)
+        standing.witness.done()
+        standing.is_done = True
+        return standing
 
-    async def _heal(self, load: Load, fault: Fault, names: tuple[str, ...]) -> None:
-        """Heal a fault and wait until the cluster is healthy. From then on the servers should answer again."""
+    async def _heal(self, load: Load, standing: _Standing) -> None:
+        """Heal a fault, wait until the cluster is healthy, and judge what was seen of the fault. From then on the
+        servers should answer again."""
+        fault, names = standing.fault, standing.fault.nodes
+        await (standing.witness.healing() if standing.is_done else standing.witness.stop())
         await self.target.heal(fault)
-        self._standing.remove((fault, names))
+        self._standing.remove(standing)
         healed = self.now()
         alone = names[0] if len(names) == 1 else None
         self._happened(Event(healed, "heal", str(fault), alone, names))
         self._phase("waiting until the cluster is healthy")
-        broken = {name for other, others in self._standing if other.kind.silences for name in others}
+        broken = self._silent()
         assert self._exchange is not None
         left = [server for server in self.target.nodes if server.name not in broken]
         wrong = await wait_until_healthy(self._exchange, left, WHOLE_WITHIN)
@@ -394,16 +445,20 @@ class _Drill:
         for name in names:
             if name not in broken:
                 load.expect_up(name)
+        if standing.is_done:
+            proof = prove(await standing.witness.end(broken), load.requests, self.target.commands(fault))
+            self._proofs.append(proof)
+            self._happened(Event(self.now(), "note", str(proof)))
 
     async def _heal_standing(self, load: Load, *, at_last: bool = False) -> None:
         """Heal what the steps left broken. With `at_last` a failure is only noted, because `end` tries once more."""
-        for fault, names in list(self._standing):
+        for standing in list(self._standing):
             try:
-                await self._heal(load, fault, names)
+                await self._heal(load, standing)
             except TargetError as error:
                 if not at_last:
                     raise
-                self._happened(Event(self.now(), "note", f"{fault} could not be healed: {error}"))
+                self._happened(Event(self.now(), "note", f"{standing.fault} could not be healed: {error}"))
 
     # Events.
 
@@ -433,5 +488,6 @@ class _Drill:
             finals,
             self._events,
             self._recoveries,
+            self._proofs,
             self._ended_early,
         )

@@ -17,6 +17,7 @@ import pytest
 from tests.drill.operated import Cluster, operated
 from tests.process.agents import until
 from volstore.drill.exchange import Exchange
+from volstore.drill.faults import witness
 from volstore.drill.progress import Progress
 from volstore.drill.run import rehearse, wait_until_healthy
 from volstore.drill.scenario import LoadSettings, Objective, Scenario, Step
@@ -81,9 +82,31 @@ async def test_a_whole_drill_kills_and_pauses_and_leaves_the_cluster_as_it_was(c
             "pause",
             "kill",
         ]
+        assert [proof.verdict for proof in result.proofs] == ["proven", "proven"]
         assert told == []
         assert [node.runs() for node in cluster.nodes] == [True] * 3
         assert await volumes_left(cluster) == []
+
+
+async def test_commands_that_do_nothing_or_strike_another_server_fail_the_drill(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(witness, "ENDS_WITHIN", 1.0)
+    async with running(cluster):
+        nothing = "".join(f'[faults.{kind}]\ndo = "true {kind}"\nheal = "true"\n' for kind in ("restart", "partition"))
+        other = f'do = "kill -STOP {cluster.nodes[2].pid}"\nheal = "kill -CONT {cluster.nodes[2].pid}"'
+        for kind, lasts, said, command in (
+            (FaultKind.RESTART, 0.0, "the process of s2 didn't end", "true restart"),
+            (FaultKind.PARTITION, 4.0, "s2 went on exchanging log entries", "true partition"),
+            (FaultKind.PAUSE, 2.5, "s3, which the fault should have spared, didn't answer", "kill -STOP"),
+        ):
+            scenario = Scenario("mine", "", LENIENT, (Step(kind, "s2", lasts),) * 2, load=LoadSettings(clients=1))
+            target = ExistingTarget(cluster.write(more=nothing, pause=other), lambda line: None)
+            result = await rehearse(scenario, target, 5, Progress(None, ""))
+            effect, carried_out = (check for check in result.checks if not check.passed)
+            assert said in effect.detail
+            assert effect.history[0].startswith(f"check the command: {command}")
+            assert carried_out.detail.startswith(f"no further step was taken after {kind} of s2")
 
 
 async def test_nothing_is_broken_that_the_cluster_cannot_spare(cluster: Cluster) -> None:

@@ -72,14 +72,15 @@ class Flap(Links):
         return [*super().plan(fault), f"for {fault.down:g} s, then all packets do for {fault.up:g} s, in turn"]
 
     async def do(self, fault: Fault) -> None:
+        await self.network.cut(self.pairs(fault))
         self._flapping[fault] = asyncio.create_task(self._flap(fault), name=str(fault))
 
     async def _flap(self, fault: Fault) -> None:
         while True:
-            await self.network.cut(self.pairs(fault))
             await asyncio.sleep(fault.down)
             await self.network.join(self.pairs(fault))
             await asyncio.sleep(fault.up)
+            await self.network.cut(self.pairs(fault))
 
     async def heal(self, fault: Fault) -> None:
         task = self._flapping.pop(fault, None)

@@ -1,14 +1,16 @@
-"""Judges the writers' records: the outage, lost records, and writers that overlapped."""
+"""Judges the writers' records: the fault, the outage, lost records, and writers that overlapped."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from itertools import combinations
 from pathlib import Path
 from typing import NamedTuple
 
+from volstore.drill.hosts.scenarios import HOSTS, HostScenario
 from volstore.drill.record import Check
 
+TOOK_EFFECT = "the fault took effect"
 _SHOWN = 5
 
 
@@ -62,6 +64,26 @@ def overlaps(records: Sequence[Record]) -> list[str]:
         for (a, of_a), (b, of_b) in combinations(spans.items(), 2)
         if (seconds := min(of_a[1], of_b[1]) - max(of_a[0], of_b[0])) >= 0
     ]
+
+
+def took_effect(
+    scenario: HostScenario, victim: str, since: float, synced: Sequence[Record], answering: Collection[str]
+) -> Check:
+    """Check that the fault, which was complete at `since`, had the effect on `victim` that the scenario describes.
+
+    `answering` are the hosts whose servers answered after the fault. Each other host must be among them.
+    """
+    wrote = any(record.host == victim and record.at > since for record in synced)
+    writes_on = scenario.survives and not scenario.loses_storage
+    wrong = [f"the server of {name} fell silent" for name in HOSTS if name != victim and name not in answering]
+    if (victim in answering) != scenario.loses_storage:
+        wrong.append(f"the server of {victim} {'went on answering' if victim in answering else 'fell silent'}")
+    if wrote != writes_on:
+        wrong.append(f"the writer on {victim} {'went on writing' if wrote else 'stopped at once'}")
+    if wrong:
+        return Check(TOOK_EFFECT, False, f'"{scenario.about}" didn\'t happen as planned: {"; ".join(wrong)}')
+    server = "went on answering" if scenario.loses_storage else "fell silent"
+    return Check(TOOK_EFFECT, True, f"the server of {victim} {server}; its writer {'went on' if wrote else 'stopped'}")
 
 
 def checks(synced: Sequence[Record], stored: Sequence[Record], seconds: float | None, most: float) -> list[Check]:

@@ -17,7 +17,7 @@ from volstore.common.private_files import replace_private
 from volstore.drill.exchange import Exchange
 from volstore.drill.hosts import disk, fence, records, writer
 from volstore.drill.hosts.host import PYTHON, Host
-from volstore.drill.hosts.scenarios import HostScenario
+from volstore.drill.hosts.scenarios import HOSTS, HostScenario
 from volstore.drill.record import Check
 from volstore.drill.targets.cleanup import Place, remove_leftovers
 from volstore.drill.targets.local import HTTP_PORT, RAFT_PORT, START_WITHIN
@@ -28,7 +28,6 @@ from volstore.drill.targets.target import TargetError, TargetServer
 
 T = TypeVar("T")
 
-HOSTS = ("h1", "h2", "h3")
 _VOLUME = "drill"
 _PATH = "/run/volume"
 _FENCE_PROGRAM = "fence_drill"
@@ -38,6 +37,8 @@ _WRITES_SECONDS = 2.0
 """Each holder of the volume writes for this many seconds, which is long enough to show whether an earlier holder is
 still writing.
 """
+_SILENT_SECONDS = 4.0
+"""A server counts as silent after this many seconds. No host can be fenced so soon, which would silence it too."""
 _PATIENCE = 3
 """A drill gives up after this many times the outage that it allows."""
 
@@ -84,6 +85,8 @@ async def rehearse(
         else:
             await fleet.break_host(victim, survives=scenario.survives)
             tell(f"{victim} has lost its {'network' if scenario.survives else 'power'}")
+        broken = time.monotonic()
+        answering = await fleet.answering(silent=None if scenario.loses_storage else victim)
         while (outage := records.outage(fleet.synced(), victim, began)) is None:
             if time.monotonic() > began + _PATIENCE * scenario.outage:
                 break
@@ -100,7 +103,11 @@ async def rehearse(
         lost=len(records.lost(synced, stored)),
         overlaps=len(records.overlaps([*synced, *stored])),
         fenced=fenced,
-        checks=[*records.checks(synced, stored, outage, scenario.outage), proof],
+        checks=[
+            records.took_effect(scenario, victim, broken, synced, answering),
+            *records.checks(synced, stored, outage, scenario.outage),
+            proof,
+        ],
     )
 
 
@@ -239,6 +246,16 @@ class _Fleet:
         assert freezer.stdout is not None
         if (said := await freezer.stdout.readline()) != disk.FROZEN:
             raise TargetError(f"the disk of {name} could not be frozen: {said.decode(errors='replace').strip()}")
+
+    async def answering(self, silent: str | None) -> set[str]:
+        """Return the hosts whose servers answer. Servers other than that of the `silent` host get ample time."""
+
+        async def answers(name: str, url: str) -> bool:
+            seconds = _SILENT_SECONDS if name == silent else START_WITHIN
+            return (await self._exchange.ask("GET", url, "/v1/status/leader", within=seconds)).status is not None
+
+        found = await asyncio.gather(*map(answers, HOSTS, self._urls))
+        return {name for name, has_answered in zip(HOSTS, found, strict=True) if has_answered}
 
     async def _switch_off(self, name: str) -> None:
         if (freezer := self._freezers.get(name)) is not None and freezer.stdin is not None:

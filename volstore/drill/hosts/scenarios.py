@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+HOSTS = ("h1", "h2", "h3")
+
 
 class HostScenario(NamedTuple):
     """One drill of hosts.

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from volstore.drill.checks.history import Absent, found_nothing
-from volstore.drill.record import Event, Kind, Outage, Outcome, Request, Result
+from volstore.drill.record import Check, Event, Kind, Outage, Outcome, Request, Result
 
 SCHEMA = "volstore.drill/1"
 
@@ -42,8 +42,24 @@ def summary(result: Result) -> dict[str, Any]:
         "seconds": round(result.seconds, 3),
         "nodes": list(result.nodes),
         "checks": [
-            {"name": check.name, "passed": check.passed, "detail": check.detail, "history": list(check.history)}
+            {
+                "name": check.name,
+                "passed": check.passed,
+                "unproven": check.unproven,
+                "detail": check.detail,
+                "history": list(check.history),
+            }
             for check in result.checks
+        ],
+        "faults": [
+            {
+                "fault": proof.fault,
+                "at": round(proof.at, 3),
+                "verdict": proof.verdict.value,
+                "detail": proof.detail,
+                "commands": list(proof.commands),
+            }
+            for proof in result.proofs
         ],
         "outages": [
             {
@@ -305,9 +321,13 @@ def moment(seconds: float) -> str:
     return f"{seconds:,.2f} s"
 
 
+def mark(check: Check) -> str:
+    return "?" if check.unproven else "✓" if check.passed else "✗"
+
+
 def kept(result: Result) -> str:
     """How many promises held, such as "8 of 8"."""
-    return f"{sum(check.passed for check in result.checks)} of {len(result.checks)}"
+    return f"{sum(check.passed and not check.unproven for check in result.checks)} of {len(result.checks)}"
 
 
 def headline(result: Result) -> list[tuple[str, str]]:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from volstore.common.text import printable, shortened
 from volstore.drill.record import Check, Outage, Result
-from volstore.drill.report.figures import by_fault, duration, headline, longest, moment, started, why_refused
+from volstore.drill.report.figures import by_fault, duration, headline, longest, mark, moment, started, why_refused
 
 _ROWS = 20
 _LINES = 25
@@ -20,8 +20,9 @@ def markdown(result: Result) -> str:
 
     Text from outside is escaped, so that it creates no links, mentions, tables or HTML.
     """
-    broken = [check for check in result.checks if not check.passed]
+    broken = [check for check in result.checks if check.unproven or not check.passed]
     word = "passed ✓" if result.passed else "FAILED ✗"
+    word += ", but a fault is unproven" if result.passed and result.unproven else ""
     parts = [
         f"## Drill {_text(result.scenario)}: {word}",
         _text(result.about),
@@ -35,7 +36,7 @@ def markdown(result: Result) -> str:
             "Promises",
             _table(
                 ("", "promise", "found"),
-                [("✓" if check.passed else "✗", check.name, check.detail) for check in result.checks],
+                [(mark(check), check.name, check.detail) for check in result.checks],
             ),
         ),
     ]
@@ -49,7 +50,7 @@ def markdown(result: Result) -> str:
 
 
 def _broken(check: Check) -> str:
-    """Format a failed check, with the short history that shows the violation."""
+    """Format a failed or unproven check, with the short history that shows the violation."""
     said = f"**{_text(check.name)}**: {_text(check.detail)}"
     if not check.history:
         return said

@@ -19,6 +19,7 @@ from volstore.drill.report.figures import (
     faults,
     flat,
     headline,
+    mark,
     moment,
     started,
     why_refused,
@@ -43,7 +44,13 @@ def verdict(result: Result) -> Markup:
             tag("time", started(result).replace("T", " ").replace("Z", " UTC")),
             class_="kicker",
         ),
-        tag("h1", result.scenario, " ", tag("span", f"{_MARKS[result.passed]} {word}", class_=f"verdict {word}")),
+        tag(
+            "h1",
+            result.scenario,
+            " ",
+            tag("span", f"{_MARKS[result.passed]} {word}", class_=f"verdict {word}"),
+            tag("span", "? a fault is unproven", class_="verdict unproven") if result.unproven else "",
+        ),
         tag("p", result.about, class_="about"),
         tag("dl", *(tag("div", tag("dt", name), tag("dd", value)) for name, value in headline(result)), class_="tiles"),
         tag("p", why, class_="note") if (why := why_refused(result)) else "",
@@ -52,19 +59,20 @@ def verdict(result: Result) -> Markup:
 
 def promises(result: Result) -> Markup:
     """The section with all checks. Failed checks come first, each with the history that shows the violation."""
+    ordered = sorted(result.checks, key=lambda check: (check.passed, not check.unproven))
     return tag(
         "section",
         tag("h2", "Promises"),
-        tag("ul", *map(_promise, sorted(result.checks, key=lambda check: check.passed)), class_="promises"),
+        tag("ul", *map(_promise, ordered), class_="promises"),
     )
 
 
 def _promise(check: Check) -> Markup:
-    word = "kept" if check.passed else "broken"
+    word = "unproven" if check.unproven else "kept" if check.passed else "broken"
     history = tag("pre", "\n".join(check.history), tabindex=0) if check.history else ""
     return tag(
         "li",
-        tag("span", _MARKS[check.passed], class_="mark", role="img", aria_label=word),
+        tag("span", mark(check), class_="mark", role="img", aria_label=word),
         tag("div", tag("strong", check.name), " ", tag("span", check.detail, class_="detail"), history),
         class_=word,
     )

@@ -314,11 +314,13 @@ class ExistingTarget:
             return f"{len(fault.nodes)} of {len(self.nodes)} servers would break the majority of an existing cluster"
         return self._file.has(fault)
 
+    def commands(self, fault: Fault) -> list[str]:
+        return [shlex.join(command) for server in fault.nodes for command in self._file.do(fault, server)]
+
     def plan(self, fault: Fault) -> list[str]:
         """The commands as one would type them, followed by those that heal."""
-        do = [shlex.join(command) for server in fault.nodes for command in self._file.do(fault, server)]
         undo = [shlex.join(command) for command in self._heals(fault)]
-        return [*do, *(["then, to heal:", *undo] if undo else [])]
+        return [*self.commands(fault), *(["then, to heal:", *undo] if undo else [])]
 
     async def do(self, fault: Fault) -> None:
         if why := self.cannot(fault):
@@ -328,13 +330,13 @@ class ExistingTarget:
         if not fault.kind.momentary:
             # Tell the watchdog before the fault is injected, because a half-done fault must be healed too.
             self._broken.append((fault, self._started_watchdog().breaks(self._heals(fault))))
-        if fault.kind is FaultKind.FLAP:
-            self._flaps[fault] = asyncio.create_task(self._flap(fault), name=str(fault))
-        elif fault.kind is FaultKind.RESTART:
+        if fault.kind is FaultKind.RESTART:
             for server in fault.nodes:
                 await self._run(self._file.do(fault, server))
         else:
             await self._each(fault, self._file.do)
+        if fault.kind is FaultKind.FLAP:
+            self._flaps[fault] = asyncio.create_task(self._flap(fault), name=str(fault))
 
     async def heal(self, fault: Fault) -> None:
         await self._end_flapping(fault)
@@ -382,12 +384,12 @@ class ExistingTarget:
             await run(command, self._file.timeout)
 
     async def _flap(self, fault: Fault) -> None:
-        """Alternately break and heal until cancelled. The time that the commands take is added to `down` and `up`."""
+        """Alternately heal and break until cancelled. The time that the commands take is added to `down` and `up`."""
         while True:
-            await self._each(fault, self._file.do)
             await asyncio.sleep(fault.down)
             await self._each(fault, self._file.heal)
             await asyncio.sleep(fault.up)
+            await self._each(fault, self._file.do)
 
     async def _end_flapping(self, fault: Fault) -> None:
         """Stop flapping. Raises TargetError if a failed command had stopped it already."""

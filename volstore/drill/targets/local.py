@@ -200,6 +200,9 @@ class LocalTarget:
         injector = self._injectors.get(fault.kind)
         return injector.cannot(fault) if injector else f"{fault.kind} is unknown here"
 
+    def commands(self, fault: Fault) -> list[str]:
+        return self.plan(fault)
+
     def plan(self, fault: Fault) -> list[str]:
         return self._injectors[fault.kind].plan(fault)
 

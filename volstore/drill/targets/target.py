@@ -149,6 +149,10 @@ class Target(Protocol):
         """A description for people, such as "3 servers on this machine, each in a network namespace"."""
         ...
 
+    def commands(self, fault: Fault) -> list[str]:
+        """The commands of `do`, as lines."""
+        ...
+
     def plan(self, fault: Fault) -> list[str]:
         """The commands of `do` and `heal`, as lines."""
         ...
