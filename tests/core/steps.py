@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from tests.core.machine import SECOND, allocation, controller, fingerprint, node, volume
+from volstore.core.answers import RememberAnswer
 from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocations
 from volstore.core.claims.commands import (
     ClaimKey,
@@ -53,7 +54,8 @@ from volstore.core.nodes.rows import Drain, NodePool, SeenVolume, reported
 from volstore.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.core.schedules.rows import OFF
 from volstore.core.store.outcomes import Idempotency
-from volstore.core.volumes.commands import DeregisterVolume
+from volstore.core.volumes.cas import IfUnchanged
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.volumes.rows import Capability, MountOptions, Topology, TopologyRequest
 
 VOLUME_IDS = ("a", "ab", "b\u00e9")
@@ -165,12 +167,22 @@ _merged_volumes = st.lists(_merged, min_size=1, max_size=3).map(tuple)
 _merges = st.builds(RegisterVolumesV2, _merged_volumes) | st.builds(RegisterVolumesV3, _merged_volumes)
 _node_ids = st.sampled_from(("n1", *NODE_IDS))
 _rarely_an_index = st.one_of(st.just(0), st.just(0), st.integers(1, 9))
+
+
+def _if_unchanged(write, index):
+    named = write.volumes if isinstance(write, RegisterVolumes) else (write,)
+    return IfUnchanged(write, {(one.namespace, one.id): index for one in named})
+
+
 _commands: st.SearchStrategy[Command] = st.one_of(
     _registers,
     _registers,
     _merges,
     _merges,
     st.builds(DeregisterVolume, _namespaces, _volume_ids, st.booleans()),
+    st.builds(_if_unchanged, st.builds(RegisterVolumes, _merged_volumes), st.integers(0, 9)),
+    st.builds(_if_unchanged, st.builds(DeregisterVolume, _namespaces, _volume_ids), st.integers(0, 9)),
+    st.builds(RememberAnswer, st.sampled_from((200, 409)), st.just("refused")),
     st.builds(PutNode, _nodes),
     st.builds(ReportNode, _nodes.map(reported), st.just(False), st.booleans()),
     st.builds(

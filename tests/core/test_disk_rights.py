@@ -112,7 +112,7 @@ ReportAttachmentsV1 ReportCall ReportCheck ReportConditions ReportExpansion Repo
 ReportNodeV1 ReportOutcome ReportOutcomeV1 ReportOutcomeV2 ReportOutcomeV3 ReportOutcomeV4 ReportRefusedUses
 ForgetServiceVolume ReportFindings ReportInventory SetServiceState
 ReportProgress ReportService ReportStanding RestorePiece ReturnTicket SetEligibility SetFailover SetNodeStatus
-UpdateDrain UpdateDrainV1 AskAboutCopy RecallPair ReportChecks ReportCopies ReportNewDisk ReportPool
+UpdateDrain UpdateDrainV1 AskAboutCopy RecallPair ReportChecks ReportCopies ReportNewDisk ReportPool RememberAnswer
 """
 """These commands begin no call that reads, copies, changes or destroys a CSI disk."""
 OF_BACKUPS = "AcceptLostBackups BackUpVolume CheckBackups CreateFromBackup DeleteBackups MoveByCopy RevertToBackup"

@@ -31,6 +31,7 @@ STORE_TEXT = {
     "NoteDisk": "It replaces the one row of a registered volume's disk.",
     "PauseFailover": "There is one reason, cut to LONGEST_REASON.",
     "RecallPair": "It replaces the pair of a replicated disk, whose texts are limited.",
+    "RememberAnswer": "Its text is cut to LONGEST_TEXT, and a caller has only its share of the remembered keys.",
     "ReportAgent": "A node has one problem, cut to LONGEST_ERROR.",
     "ReportAttachments": "It replaces the node's last report, with at most LONGEST_UNEXPECTED unexpected mounts.",
     "ReportCall": ONE_RESULT,

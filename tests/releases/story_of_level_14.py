@@ -4,6 +4,8 @@
 async def tell(do):
     await do("adopt-level", level=14)
     await compare_and_set(do)
+    await do("remember-answer")
+    await do.refused("remember-answer", status=409, text="volume in use", reason="taken")
 
 
 async def compare_and_set(do):

@@ -181,7 +181,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[http.Admin,
         if restoring.locked():
             raise ApiError(409, "a restore is under way through this server: wait for its end")
         async with restoring:
-            return await _restore(call, admin, keys)
+            return await _restore_once(call, admin, keys)
 
     async def preview(call: http.Call) -> http.Reply:
         if restoring.locked():
@@ -221,6 +221,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[http.Admin,
             parameters=_OF_RESTORE,
             largest_body=LARGEST_BACKUP,
             statuses=(409, 503),
+            takes_key=True,
             reply=restore,
         ),
         http.Admin(
@@ -375,6 +376,26 @@ def _previewed(present: Iterable[bytes], data: bytes, command: Restoring, own: A
         revived_tokens=list(islice(revived_tokens(trial), _MOST_NAMES)),
         unrestored=list(islice(unlike_the_backup(trial), _MOST_NAMES)),
     )
+
+
+async def _restore_once(call: http.Call, admin: ClusterAdmin, keys: BackupKeys) -> http.Reply:
+    """Restore the backup, unless a request with the same Idempotency-Key has had its answer. A late copy would undo all
+    writes since the first. A restore replaces the remembered keys too, so its own key is stored afterwards."""
+    if call.idempotency is None:
+        return await _restore(call, admin, keys)
+    await call.barrier()
+    try:
+        reply = None if http.repeats(call) else await _restore(call, admin, keys)
+    except ApiError as error:
+        await http.settle(call, error)
+        reply = None
+    if reply is None:
+        return http.Reply(headers={"X-Nomad-Index": str((await http.settle(call)).index)})
+    try:
+        await http.settle(call)
+    except ApiError as error:  # The backup may lack the caller's token, for example.
+        call.remarks.append(f"the backup is restored, but the Idempotency-Key isn't stored: {error.text}")
+    return reply
 
 
 async def _restore(call: http.Call, admin: ClusterAdmin, keys: BackupKeys) -> http.Reply:

@@ -191,7 +191,8 @@ def joining_routes(
         access = call.service.registry.state.access
         row = access.token(done.command.accessor_id)
         if row is None:
-            raise ApiError(409, "the token was made by an earlier request, or is revoked already: make another one")
+            why = "the token was shown in an earlier answer, or has been revoked since: make another"
+            return done.reply_without_row(call, why, index_only=True)
         token = JoinToken(body["Role"], call.drawn[0], pin(), tuple(_servers(call)))
         view = JoinTokenView(row.accessor_id, go_time(access.expiration_date(row)), token.role, token.text())
         return done.reply(http.Json(encode(view)), index_only=True)
@@ -204,9 +205,8 @@ def joining_routes(
         check_token(call)
         if any(server.name.lower() == name.lower() for server in call.service.registry.cluster().servers):
             remove = command_line("node replace" if _is_dead_host(call, name) else "server remove", name)
-            raise ApiError(
-                409, f"{name} is a member already: choose another --name, or, if its disk is lost, run `{remove}` first"
-            )
+            text = f"{name} is a member already: choose another --name, or, if its disk is lost, run `{remove}` first"
+            await http.settle(call, ApiError(409, text))  # This returns if the request has made that member itself.
         with _files():
             key = signing.key(_now())
         try:
@@ -228,9 +228,8 @@ def joining_routes(
         others = (node for node in call.service.registry.state.nodes() if node.id != id)
         if namesake := next((node for node in others if node.name.lower() == name.lower()), None):
             purge = command_line("node replace" if _is_dead_host(call, name) else "node remove", namesake.name)
-            raise ApiError(
-                409, f"another node is called {name}: choose another --name, or, if that machine is gone, run `{purge}`"
-            )
+            text = f"another node is called {name}: choose another --name, or, if that machine is gone, run `{purge}`"
+            await http.settle(call, ApiError(409, text))  # This returns if another copy of the request came first.
         with _files():
             certificate = "" if signing.key_file is None else _certify(signing, body["PublicKey"], "PublicKey", id)
         command = joining_commands.JoinNode(

@@ -21,6 +21,7 @@ from typing import Any
 import click
 
 from volstore.cli_common.arguments import Duration, Group, connected, output_options, read_file, reading
+from volstore.cli_common.drawn_secrets import with_new_secret
 from volstore.cli_common.output import Failed, Form, NotFound, complain, echo, failing, table
 from volstore.cli_common.paging import Paging, choice_options
 from volstore.cli_common.setup_options import SetupOptions
@@ -302,7 +303,7 @@ def create(client: SyncClient, role: str, ttl: float | None, without: tuple[str,
         raise click.UsageError("--without is for nodes: a server has every right")
     body = {"Role": role, "TTL": TTLS[role] if ttl is None else round(ttl * 1e9)}
     with failing("making a join token"):
-        made = client.put("/v1/join/token", {**body, "Without": without} if without else body)
+        made = with_new_secret(client, "/v1/join/token", {**body, "Without": without} if without else body)
     if not form.prints(made):
         echo(made["Token"])
         complain(f"Its ID is {made['AccessorID']}. Until {_end(made)}: volstore setup {role} --join TOKEN")

@@ -7,6 +7,7 @@ import webbrowser
 import click
 
 from volstore.cli_common.arguments import SingleDash, connected
+from volstore.cli_common.drawn_secrets import with_new_secret
 from volstore.cli_common.output import echo, failing
 from volstore.client import SyncClient
 from volstore.client.connection import servers_of
@@ -26,7 +27,7 @@ def ui(client: SyncClient, show: bool) -> None:
     address = f"{servers_of(client.connection.address)[0]}/ui/"
     if client.connection.token:
         with failing("making a one-time token"):
-            made = client.put("/v1/acl/token/onetime", None)
+            made = with_new_secret(client, "/v1/acl/token/onetime", None)
         address += f"#once={made['OneTimeToken']['OneTimeSecretID']}"
     if show or not webbrowser.open(address):
         echo(address)

@@ -439,6 +439,8 @@ class Client:
         try:
             try:
                 made = await self._claim(volume_id, wanted, namespace, key)
+                if not made["PluginID"]:
+                    raise HttpError(404, f"volume not found: {volume_id} was removed right after the claim")
             except HttpError as error:
                 held = error.status >= 500
                 raise

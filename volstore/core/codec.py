@@ -15,6 +15,7 @@ import msgspec
 # Each of these modules declares commands. A new resource adds its own here.
 import volstore.core.acl.commands
 import volstore.core.acl.methods
+import volstore.core.answers
 import volstore.core.attachments.commands
 import volstore.core.backups.commands
 import volstore.core.claims.allocation_commands

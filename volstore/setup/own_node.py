@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from volstore.cli_common.drawn_secrets import with_new_secret
 from volstore.cli_common.output import Failed, echo, failing
 from volstore.client import SyncClient, segment
 from volstore.common import paths
@@ -58,7 +59,7 @@ class OwnNode:
     def run(self, server: SyncClient, name: str) -> None:
         """The node joins like any other node. Its join token is never shown, and expires if setup fails."""
         with failing("making a join token for this machine's node"):
-            made = server.put("/v1/join/token", {"Role": "node", "TTL": "1h"})
+            made = with_new_secret(server, "/v1/join/token", {"Role": "node", "TTL": "1h"})
         self._steps(parse_join_token(made["Token"]), name).run()
         with failing("revoking the join token of this machine's node"):
             server.delete(f"/v1/acl/token/{segment(made['AccessorID'])}")

@@ -192,7 +192,8 @@ async def test_a_claim_under_a_key_is_taken_once(claimable: Api) -> None:
     assert (again[0], again[1]["X-Nomad-Index"]) == (200, first[1]["X-Nomad-Index"])
     assert again[2]["WriteClaims"] == {}
     await claimable.do("DELETE", VOLUME)
-    assert (await claimable.do("PUT", f"{VOLUME}/claim", json=body, headers=key))[::2] == (404, "volume not found: v")
+    status, headers, answer = await claimable.do("PUT", f"{VOLUME}/claim", json=body, headers=key)
+    assert (status, answer["WriteAllocs"], "removed since" in headers["X-Volstore-Warning"]) == (200, {}, True)
 
 
 async def test_detaching_needs_a_node_and_frees_what_has_ended_there(claimable: Api) -> None:

@@ -21,6 +21,7 @@ from volstore.core.acl.commands import (
 from volstore.core.acl.methods import DeleteAuthMethod, DeleteBindingRule, LogIn, PutAuthMethod, PutBindingRule
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import Caller, JobAcl, MethodConfig
+from volstore.core.answers import RememberAnswer
 from volstore.core.attachments.commands import CancelOperation, FenceNode, ReportAttachments, ReportOutcome
 from volstore.core.backups.commands import (
     AbandonRestore,
@@ -234,6 +235,7 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (RegisterVolumesV2((volume("w"), volume("w", namespace="other"))), set()),
     (RegisterVolumesV2((volume("w", namespace="other"),)), set()),
     (DeregisterVolume("default", "v"), {"write"}),
+    (RememberAnswer(), set(CALLERS)),
     (IfUnchanged(RegisterVolumes((volume("w"),)), {("default", "w"): 0}), {"write"}),
     (IfUnchanged(RegisterVolumes((volume("w", namespace="other"),)), {("default", "w"): 0}), set()),
     (CreateVolumes((volume("w"),)), {"write"}),

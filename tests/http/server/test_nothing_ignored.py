@@ -140,7 +140,7 @@ async def test_unknown_fields_are_bounded(api: Api) -> None:
         ("GET /v1/volume/csi/db?Namespace=prod", 400),
         ("GET /v1/nodes?as_of=3", 400),
         ("DELETE /v1/volume/csi/db?dry_run=true", 400),
-        ("DELETE /v1/volume/csi/db?cas=3", 400),
+        ("DELETE /v1/volume/csi/db/delete?cas=3", 400),
         ("DELETE /v1/volume/csi/db?namespce=prod", 400),
         ("DELETE /v1/volume/csi/db?plugin_id=ebs", 400),
     ],

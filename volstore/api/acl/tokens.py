@@ -10,6 +10,7 @@ import uuid
 from collections.abc import Awaitable
 from functools import partial
 from operator import attrgetter
+from typing import Any
 
 from volstore.api.acl import bodies
 from volstore.api.acl.bodies import LONGEST_TTL, TokenBody, UuidSchema, secret_as
@@ -145,7 +146,7 @@ async def _make_token(call: http.Call) -> http.Reply:
     http.must_be_on(call)
     body = http.read_json(call.body, bodies.TOKEN)
     done = await http.commit(call, _token_command(call, body))
-    return done.reply(_made(call, done.command.accessor_id, done.index), index_only=True)
+    return _reply_with_token(call, done)
 
 
 async def _change_token(call: http.Call) -> http.Reply:
@@ -154,7 +155,7 @@ async def _change_token(call: http.Call) -> http.Reply:
     if body.accessor_id != accessor_id:
         raise ApiError(400, "Token accessor does not match request path")
     done = await http.commit(call, _token_command(call, body))
-    return done.reply(_made(call, done.command.accessor_id, done.index), index_only=True)
+    return _reply_with_token(call, done)
 
 
 def _token_command(call: http.Call, body: TokenBody) -> acl_commands.PutAclToken:
@@ -216,7 +217,13 @@ def draw(call: http.Call) -> bytes:
     return http.hash_secret(secret)
 
 
-def _made(call: http.Call, accessor_id: str, index: int) -> http.Json:
+def _reply_with_token(call: http.Call, done: http.Committed[Any]) -> http.Reply:
+    if (json := _made(call, done.command.accessor_id, done.index)) is None:
+        return done.reply_without_row(call, "the token has been removed since", index_only=True)
+    return done.reply(json, index_only=True)
+
+
+def _made(call: http.Call, accessor_id: str, index: int) -> http.Json | None:
     """Show the new or changed token. Its secret is included if this request made it, or if a copy is stored. Otherwise
     the field is empty but present, because Ansible's module requires it.
 
@@ -237,9 +244,7 @@ def _made(call: http.Call, accessor_id: str, index: int) -> http.Json:
             return http.Json(encode(token_view(access, token, _kept(secrets, token) or "")))
         return http.Json(encode(token_view(access, token, "")))
     first = next((row for row in access.tokens if row.create_index == index), None)
-    if first is None:
-        raise ApiError(404, "ACL token not found: somebody else has removed it meanwhile")
-    return http.Json(encode(token_view(access, first, "")))
+    return None if first is None else http.Json(encode(token_view(access, first, "")))
 
 
 def _own(call: http.Call, state: State, rights: Rights) -> bool:
@@ -330,7 +335,7 @@ async def _bootstrap(call: http.Call) -> http.Reply:
             raise ApiError(400, "the first token must have the secret of acl_bootstrap_hash: run volstore setup server")
     command = acl_commands.BootstrapAcl(str(uuid.uuid4()), secret_hash, _reset_index(call))
     done = await http.commit(call, command, http.unless(_foreseen))
-    return done.reply(_made(call, command.accessor_id, done.index), index_only=True)
+    return _reply_with_token(call, done)
 
 
 def _foreseen(state: State, command: acl_commands.BootstrapAcl) -> Refusal | None:
@@ -413,7 +418,8 @@ async def _offer(call: http.Call) -> http.Reply:
     done = await http.commit(call, command)
     row = call.service.registry.state.access.one_time.get(command.accessor_id)
     if row is None or row.secret_hash != command.secret_hash:
-        raise ApiError(409, "another one-time token was made for this token meanwhile: repeat")
+        why = "the token was shown in an earlier answer, or has been replaced since: make another"
+        return done.reply_without_row(call, why, index_only=True)
     view = OneTimeTokenView(
         accessor_id=row.accessor_id,
         create_index=row.create_index,
@@ -434,7 +440,8 @@ async def _exchange(call: http.Call) -> http.Reply:
     access = call.service.registry.state.access
     token = access.token(command.accessor_id)
     if token is None:
-        raise ApiError(404, "ACL token not found: it was removed meanwhile")
+        why = "the session's token was shown in an earlier answer, or has been removed since"
+        return done.reply_without_row(call, why, index_only=True)
     return done.reply(
         http.Json(encode(OpenedView(done.index, token_view(access, token, call.drawn[0])))), index_only=True
     )

@@ -236,8 +236,15 @@ async def _put_in_pieces(call: http.Call, command: AllocationReport, left_out: L
                 refused = _refused(call, await pieces.commit(number, piece), check=True)
                 left_out.extend(refused.items())
                 stored += [allocation.id for allocation in piece.allocations if allocation.id not in refused]
-    if not stored:
-        raise ApiError(400, f"{left_out[0][1]}; {len(left_out) - 1} more are refused, and none was stored")
+            else:
+                await http.settle(pieces.call_of(number))  # So a late copy of the request leaves this piece out too.
+    none = (
+        None
+        if stored
+        else ApiError(400, f"{left_out[0][1]}; {len(left_out) - 1} more are refused, and none was stored")
+    )
+    ended = await http.settle(pieces.call_of(len(call.cuts) + 1), none)
+    pieces.index = pieces.index or ended.index
     return pieces.reply(_reported(call, stored, left_out))
 
 

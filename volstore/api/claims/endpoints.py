@@ -30,13 +30,16 @@ from volstore.core.claims.rows import READ, READY_TO_FREE, RELEASE, TAKEN
 from volstore.core.commands import Command, may
 from volstore.core.rules import Refusal
 from volstore.core.state import State
-from volstore.core.store.errors import ApiError
+from volstore.core.store.errors import ApiError, Overloaded
 from volstore.core.store.outcomes import Outcome
+from volstore.core.volumes.rows import Volume
 from volstore.core.wording import for_people
 from volstore.http import toolkit as http
 from volstore.protocol.refusals import LEAVING, NO_CLAIM, NOT_YET, REASON_HEADER, reason_in
 
 C = TypeVar("C", bound=Command)
+
+_WHOLE_ID = "; give the whole ID"
 
 LOOK_SECONDS = 1.0
 """While a claim waits for other nodes after a restore, it checks again at this interval in seconds, because their
@@ -70,7 +73,10 @@ async def _until_attached(call: http.Call, command: claim_commands.ClaimVolume) 
                 retry_after=1,
             )
         end = min(until, loop.time() + LOOK_SECONDS) if why else until
-        await registry.watch.wait(work_of(row.node_id), end, sources=caller.sources(registry.state))
+        try:
+            await registry.watch.wait(work_of(row.node_id), end, sources=caller.sources(registry.state))
+        except Overloaded:  # The claim is made, while the status 429 would say that it isn't.
+            until = loop.time()
         if call.is_in_a_crowd():
             await call.wait_for_slice()
         if caller.restricted and not may(registry.state, caller.rights(registry.state), command):
@@ -147,27 +153,43 @@ async def _claim(call: http.Call) -> http.Reply:
     with call.service.waiters.one(call.caller.name(call.service.registry.state)) if blocks else nullcontext():
         asked = http.read_json(call.body, REQUEST)
         command = _claim_or_release(call, asked)
+        is_repeated = http.repeats(call)
         try:
-            done = await _commit_repeatable(call, command, _foreseen, partial(_released_already, asked))
+            done = await _commit_repeatable(call, command, _foreseen, _is_part_of_an_id, forgives=asked.force is None)
         except http.Refused as refused:
             if refused.status == 409 and isinstance(command, claim_commands.ClaimVolume):
                 refused.reason = reason_of_conflict(call.service.registry.state, command, refused.reason)
-                if refused.reason == LEAVING:
-                    await make_way(call, command.namespace, command.id, for_good=False)
+                if refused.reason == LEAVING and not is_repeated:
+                    await make_way(http.further(call), command.namespace, command.id, for_good=False)
             raise
         if blocks and isinstance(command, claim_commands.ClaimVolume):
             await _until_attached(call, command)
-    reply = done.reply(_claimed(call, command))
-    if call.remarks:
+    found_no_claim, volume = bool(call.remarks), call.service.registry.state.volume(command.namespace, command.id)
+    if volume is None:
+        # Programs read the volume's fields from this answer, so the fields are there, but empty.
+        call.remarks.append("this request has taken effect, but the volume has been removed since")
+        volume = Volume(command.id, namespace=command.namespace)
+    reply = done.reply(_claimed(call, command, volume))
+    if found_no_claim:
         reply.headers = {**reply.headers, REASON_HEADER: NO_CLAIM}
     return reply
 
 
 async def _commit_repeatable(
-    call: http.Call, command: C, check: Callable[[State, C], Refusal | None], is_done: Callable[[State, C], bool]
+    call: http.Call,
+    command: C,
+    check: Callable[[State, C], Refusal | None],
+    lacks_whole_id: Callable[[State, C], bool],
+    *,
+    forgives: bool = True,
 ) -> http.Committed[C]:
-    """Commit a command, unless `check` refuses it on the current state. If the refusal says that there is no claim,
-    and `is_done` takes the request for a repeat, the request succeeds with the refusal's text in `call.remarks`."""
+    """Commit a command, unless `check` refuses it on the current state.
+
+    If the refusal says that there is no claim, the request is taken for a repeat, and succeeds with the refusal's text
+    in `call.remarks`. Two callers need the 404 instead. The command line reacts to it by looking the whole ID up, which
+    `lacks_whole_id` detects. And a node agent would wait for work that never comes, so it turns `forgives` off by
+    always sending `Force`.
+    """
     registry = call.service.registry
 
     async def prepare(call: http.Call, command: C) -> C | http.Unchanged:
@@ -175,19 +197,22 @@ async def _commit_repeatable(
             return command
         contact = await call.barrier()
         refusal = check(registry.state, command)
-        if refusal is None or http.repeats(call):
+        if refusal is None:
             return command
-        if refusal.reason != NO_CLAIM or not is_done(registry.state, command):
+        if refusal.reason != NO_CLAIM or not forgives:
             raise http.Refused(registry.state, command, *refusal)
-        call.remarks.append(refusal.text)
+        if lacks_whole_id(registry.state, command):
+            raise http.Refused(registry.state, command, refusal.status, refusal.text + _WHOLE_ID, NO_CLAIM)
+        if call.idempotency is None:  # With a key, the command is committed, and its own refusal comes below.
+            call.remarks.append(refusal.text)
         return http.Unchanged(contact)
 
     try:
         return await http.commit(call, command, prepare)
     except http.Refused as refused:
-        # An outcome that was remembered for an Idempotency-Key may have lost its code.
+        # An outcome that was remembered for an Idempotency-Key may have lost its code, so only its text can decide.
         reason = reason_in(refused.status, refused.reason, refused.text)
-        if reason != NO_CLAIM or not is_done(registry.state, command):
+        if reason != NO_CLAIM or not forgives or refused.text.endswith(_WHOLE_ID):
             raise
         call.remarks.append(refused.text)
         return http.Committed(command, Outcome(refused.index))
@@ -250,32 +275,24 @@ def _unmountable(state: State, command: claim_commands.ClaimVolume) -> Refusal |
     )
 
 
-def _released_already(asked: ClaimRequest, state: State, command: Command) -> bool:
-    """Tell whether a refused release is only a repeat, and should succeed.
-
-    Two callers need the 404 instead. The command line reacts to it by looking for a claimant whose ID begins with the
-    given ID. And a node agent, which always sends `Force`, would otherwise wait for work that never comes.
-    """
-    if not isinstance(command, claim_commands.ReleaseClaim):
-        return False
+def _is_part_of_an_id(state: State, command: claim_commands.ClaimVolume | claim_commands.ReleaseClaim) -> bool:
+    """Tell whether the caller gave only the beginning of a claimant's ID."""
     id = command.allocation_id
     volume = state.volume(command.namespace, command.id)
     claimants = chain(volume.read_claims, volume.write_claims, volume.past_claims) if volume else ()
-    is_short = state.allocation(id) is None and _begins_any(id, claimants)
-    return not is_short and asked.force is None
+    return state.allocation(id) is None and _begins_any(id, claimants)
 
 
 def _begins_any(short: str, ids: Iterable[str]) -> bool:
     return any(id.startswith(short) and id != short for id in ids)
 
 
-def _claimed(call: http.Call, command: claim_commands.ClaimVolume | claim_commands.ReleaseClaim) -> http.Json:
+def _claimed(
+    call: http.Call, command: claim_commands.ClaimVolume | claim_commands.ReleaseClaim, volume: Volume
+) -> http.Json:
     """Make the answer to a claim or release, which is the volume as in reads. If the allocation now holds the claim,
     the answer has all that is needed to mount the volume, because the right to claim includes mounting."""
     state = call.service.registry.state
-    volume = state.volume(command.namespace, command.id)
-    if volume is None:  # Another request has removed the volume meanwhile.
-        raise ApiError(404, f"volume not found: {http.printable(command.id)}")
     plugin = state.plugin_row(volume.plugin_id)
     try:
         sees: Sees = partial(sees_allocation, state, call.caller.rights(state))
@@ -301,19 +318,18 @@ async def _detach(call: http.Call) -> http.Reply:
     if not node_id:
         raise ApiError(400, "detach requires node ID")
     command = claim_commands.DetachVolume(call.query.namespace, call.path_id(MISSING_ID), node_id)
-    done = await _commit_repeatable(call, command, claim_commands.nothing_to_detach, _detached_already)
+    done = await _commit_repeatable(call, command, claim_commands.nothing_to_detach, _is_name_or_part_of_an_id)
     return done.reply()
 
 
-def _detached_already(state: State, command: claim_commands.DetachVolume) -> bool:
-    """Tell whether a refused detach is only a repeat, and should succeed. If the caller gave a claiming node's name or
-    the beginning of its ID, it needs the 404, so that it looks the whole ID up."""
+def _is_name_or_part_of_an_id(state: State, command: claim_commands.DetachVolume) -> bool:
+    """Tell whether the caller gave a claiming node's name, or only the beginning of its ID."""
     id = command.node_id
     volume = state.volume(command.namespace, command.id)
     if volume is None or state.node(id) is not None:
-        return True
+        return False
     nodes = state.claimed_nodes(volume)
-    return not _begins_any(id, nodes) and all(node.name != id for node in filter(None, map(state.node, nodes)))
+    return _begins_any(id, nodes) or any(node.name == id for node in filter(None, map(state.node, nodes)))
 
 
 def _may_claim(call: http.Call, state: State, rights: Rights) -> bool:

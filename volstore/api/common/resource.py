@@ -20,7 +20,6 @@ from volstore.core.acl.callers import Rights
 from volstore.core.acl.rights import Acl
 from volstore.core.commands import Command
 from volstore.core.state import State
-from volstore.core.store.errors import ApiError
 from volstore.core.store.rows import Row, RowChanged
 from volstore.formats.filter.schema import Record
 from volstore.http import toolkit as http
@@ -239,7 +238,7 @@ class Resource(Generic[Row]):
         return row
 
     def reply_with_row(self, call: http.Call, id: str, done: http.Committed[Any]) -> http.Reply:
-        """Answer a write with the row that it made or changed. Raises ApiError 404.
+        """Answer a write with the row that it made or changed.
 
         If a request is repeated with an Idempotency-Key, the server has drawn a second ID, which no row has. The row of
         the first request is then found by its index.
@@ -248,7 +247,7 @@ class Resource(Generic[Row]):
         rows: Readable[Any] = self.rows(state)
         row: Row | None = rows.get(id) or next((row for row in rows if row.create_index == done.index), None)
         if row is None:
-            raise ApiError(404, f"{self.not_found}: somebody else has removed it meanwhile")
+            return done.reply_without_row(call, "somebody has removed its result since", index_only=True)
         return done.reply(http.Json(encode(self.view(state, row))), index_only=True)
 
     def deleting_by(self, command: Callable[[str], Command]) -> Callable[[http.Call], Awaitable[http.Reply]]:

@@ -41,7 +41,7 @@ from volstore.core.host_volumes.placement import MOST_CONSTRAINTS, constraint_fl
 from volstore.core.host_volumes.rows import DEFAULT_PLUGIN, Constraint, HostVolume
 from volstore.core.state import State
 from volstore.core.store import tombstones
-from volstore.core.store.errors import ApiError
+from volstore.core.store.errors import ApiError, Overloaded
 from volstore.core.store.rows import RowChanged
 from volstore.core.volumes.rows import Capability
 from volstore.core.wording import for_people
@@ -424,8 +424,9 @@ async def _until_made(call: http.Call, done: http.Committed[PutHostVolume]) -> N
     """Wait until the volume is made. Raises ApiError if the node fails; a new volume is then removed."""
     registry = call.service.registry
     until = asyncio.get_running_loop().time() + call.service.settings.deadline
-    while (row := _made(registry.state, done)) is not None and row.todo and not _late(until):
-        await registry.watch.wait(http.RowTopic(HOST_VOLUMES.kind, row.id), until)
+    with suppress(Overloaded):  # If the server can't wait, the answer shows that the volume is still being made.
+        while (row := _made(registry.state, done)) is not None and row.todo and not _late(until):
+            await registry.watch.wait(http.RowTopic(HOST_VOLUMES.kind, row.id), until)
     if row is not None and row.error:
         if not row.path:
             with suppress(http.Refused):  # A refusal means that the volume was changed or removed meanwhile.
@@ -442,7 +443,7 @@ def _answer(call: http.Call, done: http.Committed[PutHostVolume]) -> http.Reply:
     state = call.service.registry.state
     row = _made(state, done)
     if row is None:
-        raise ApiError(404, "volume not found: somebody else has removed it meanwhile")
+        return done.reply_without_row(call, "the volume has been removed since")
     try:
         shown, warnings = visible_users(state, call.caller.rights(state), row), ""
     except http.Denied:
@@ -484,8 +485,9 @@ async def _until_removed(call: http.Call, command: DeleteHostVolume) -> None:
     """Wait until the volume is removed. Raises ApiError if the node fails; its agent keeps trying."""
     registry = call.service.registry
     until = asyncio.get_running_loop().time() + call.service.settings.deadline
-    while (row := registry.state.host_volumes.get(command.id)) is not None and not row.error and not _late(until):
-        await registry.watch.wait(http.RowTopic(HOST_VOLUMES.kind, row.id), until)
+    with suppress(Overloaded):  # If the server can't wait, the removal goes on, as it does after the deadline.
+        while (row := registry.state.host_volumes.get(command.id)) is not None and not row.error and not _late(until):
+            await registry.watch.wait(http.RowTopic(HOST_VOLUMES.kind, row.id), until)
     if row is not None and row.error:
         node = for_people(registry.state, f"node {row.node_id}")
         raise ApiError(

@@ -37,7 +37,7 @@ from volstore.core.lifecycle.rows import (
 )
 from volstore.core.replicas.access import port_hint
 from volstore.core.state import State
-from volstore.core.store.errors import ApiError
+from volstore.core.store.errors import ApiError, Overloaded
 from volstore.core.wording import node_name
 from volstore.http import toolkit as http
 from volstore.protocol.refusals import OPERATION_RUNS
@@ -253,8 +253,11 @@ class Waiting:
         while not is_over(registry.state):
             if loop.time() >= until or registry.watch.closed or registry.watch.cut_off:
                 return False
-            with call.service.waiters.one(call.caller.name(registry.state)):
-                await registry.watch.wait(topic, until)
+            try:
+                with call.service.waiters.one(call.caller.name(registry.state)):
+                    await registry.watch.wait(topic, until)
+            except Overloaded:  # The request has taken effect, while the status 429 would say that it hasn't.
+                return False
         return True
 
     async def operation(self, id: str, is_enough: Callable[[VolumeOperation], object]) -> VolumeOperation:

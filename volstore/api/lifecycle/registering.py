@@ -84,7 +84,10 @@ async def register(
         return whole
 
     done = await cas.commit(call, RegisterAndExpand(*astuple(whole)), with_facts(prepare, facts), read_at)
-    await learning.note_homes(call, homes)
+    try:
+        await learning.note_homes(call, homes)
+    except ApiError as error:  # The register has taken effect, and a later request asks the plugin again.
+        call.remarks.append(f"the host of a disk wasn't noted: {error.text}")
     ids = operations_in(done.outcome)
     keys = []
     for expansion in filter(None, map(registry.state.lifecycle.operations.get, ids)):

@@ -265,6 +265,9 @@ async def _expand(call: http.Call) -> http.Reply:
     async def prepare(call: http.Call, command: ExpandVolume) -> ExpandVolume:
         for volume in await learning.registered(call, [key]):
             if bounds.current:
+                await call.barrier()
+                if http.repeats(call):  # A late copy of the request must not put its old size back.
+                    break
                 note = learning.note_of(call.service.registry.state, volume)
                 await http.commit(http.further(call), replace(note, capacity=bounds.current))
             if bounds.low > lives.known_size(call.service.registry.state, volume):

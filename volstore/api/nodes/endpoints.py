@@ -34,7 +34,7 @@ from volstore.core.nodes.removal import RemoveLostNode, RemoveNode, is_the_node,
 from volstore.core.nodes.rows import Drain, Node, reported
 from volstore.core.state import State
 from volstore.core.store import tombstones
-from volstore.core.store.errors import ApiError, NoLeader
+from volstore.core.store.errors import ApiError
 from volstore.core.store.rows import RowChanged
 from volstore.core.volumes.rows import Volume
 from volstore.http import toolkit as http
@@ -452,8 +452,11 @@ async def _drain(call: http.Call) -> http.Reply:
     clients wait to see that change."""
     command = _drain_command(call)
     done = await http.commit(call, command)
-    if command.drain is not None and not call.service.registry.state.volumes_claimed_on(command.id):
-        with suppress(NoLeader, http.Refused):  # If this fails, a leader ends the drain later, or has ended it already.
+    state = call.service.registry.state
+    # After a late copy of the request, the node may have a later drain, which this request must leave alone.
+    is_own = (node := state.node(command.id)) is not None and node.modify_index == done.index
+    if command.drain is not None and is_own and not state.volumes_claimed_on(command.id):
+        with suppress(ApiError):  # If this fails, a leader ends the drain later, or has ended it already.
             await http.commit(http.as_cluster(http.further(call)), node_commands.EndDrain(command.id))
     return done.reply(_updated(call, done.index))
 

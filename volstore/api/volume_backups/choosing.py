@@ -40,6 +40,8 @@ async def choose(call: http.Call, name: str, command_for: Callable[[str], str]) 
     """Return a name that fits only the backup which `name` means now, and warn of that backup's flaws. `command_for`
     makes the command line that repeats the request with another name. Raises ApiError."""
     await call.barrier()
+    if http.repeats(call):
+        return name
     registry, namespace, (volume_id, slash, _) = call.service.registry, call.query.namespace, name.partition("/")
     if refusal := catalogue.target_refusal(registry.state, namespace):
         raise ApiError(*refusal)

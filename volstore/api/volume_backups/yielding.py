@@ -13,4 +13,6 @@ async def make_way(call: http.Call, namespace: str, volume_id: str, *, for_good:
     state = call.service.registry.state
     volume = state.volume(namespace, volume_id) if state.volume_backups.targets.rows else None
     if volume is not None and saving.in_the_way(state, volume, for_good=for_good):
-        await http.commit(http.as_cluster(http.further(call)), YieldBackup(namespace, volume_id, for_good))
+        await call.barrier()
+        if not http.repeats(call):  # A late copy of a request must not cancel a later backup.
+            await http.commit(http.as_cluster(http.further(call)), YieldBackup(namespace, volume_id, for_good))

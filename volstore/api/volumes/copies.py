@@ -277,9 +277,14 @@ async def _use(call: http.Call) -> http.Reply:
     order = _order(call, _USE)
     if not order.accept_loss or not order.epoch:
         raise ApiError(400, "validation: this can lose data: read the copies, then send their Epoch and AcceptLoss")
-    row, node_id = await _meant_copy(call, order)
+
+    async def prepare(call: http.Call, _: UseCopy) -> UseCopy:
+        row, node_id = await _meant_copy(call, order)
+        return UseCopy(*row.key, node_id, order.epoch)
+
+    as_asked = UseCopy("", call.path_id("missing volume ID"), order.node, order.epoch)
     with _naming_hosts():
-        return (await http.commit(call, UseCopy(*row.key, node_id, order.epoch))).reply()
+        return (await http.commit(call, as_asked, prepare)).reply()
 
 
 async def _compare(call: http.Call) -> http.Reply:

@@ -269,7 +269,8 @@ async def _register_in_pieces(
             refusal = check_merge(registry.state, piece) or rewriting_refusal(registry.state, piece)
             refusal = refusal or facts_refusal(registry.state, RegisterWithFacts(piece, facts))
             if refusal is not None and not is_repeated:
-                raise ApiError(*refusal)
+                await http.settle(pieces.call_of(0), ApiError(*refusal))  # This returns if another copy came first.
+                is_repeated = True
     for number, piece in enumerate(commands):
         keys = [(volume.namespace, volume.id) for volume in piece.volumes]
         its_facts = {key: facts[key] for key in keys if key in facts}

@@ -45,7 +45,8 @@ _EXISTS = 412
 
 
 class RestoredVolumeView(View):
-    """The answer to the restore of a volume. The volume is defined as it was at `FromIndex`, and has no claims."""
+    """The answer to the restore of a volume. The volume is defined as it was at `FromIndex`, and has no claims.
+    The answer to a repeated request may have 0 there."""
 
     from_index: int
     id: str
@@ -65,12 +66,17 @@ def restore_volume(admin: ClusterAdmin) -> http.Admin:
         )
         call.audited.concerns((f"{command.namespace}/{command.id}",))
         await call.barrier()
+        view, refusal = None, None
         try:
-            view = await _restore(call, admin, command)
+            view = None if http.repeats(call) else await _restore(call, admin, command)
         except ApiError as error:
             if error.status in (404, 409, 410):
                 error.text += _other_ways(call, command, error.text)
-            raise
+            refusal = error
+        if view is None:
+            # This returns only if another copy of the request has restored the volume. Its source is forgotten.
+            outcome = await http.settle(call, refusal)
+            view = RestoredVolumeView(0, command.new_id or command.id, outcome.index, command.namespace)
         return http.Reply(json=http.Json(encode(view)), headers={"X-Nomad-Index": str(view.index)})
 
     return http.Admin(
@@ -85,8 +91,14 @@ def restore_volume(admin: ClusterAdmin) -> http.Admin:
         answer=RestoredVolumeView,
         parameters=(http.NAMESPACE, EXTERNAL_ID, http.Parameter("new_id", "Register a kept volume under this ID.")),
         statuses=(404, 409, 410, 413, 503),
+        takes_key=True,
         reply=reply,
     )
+
+
+def _with_its_key(call: http.Call) -> http.Call:
+    """Derive the call for the command that registers the volume. The request has its audit entry already."""
+    return replace(http.further(call), idempotency=call.idempotency)
 
 
 async def _restore(call: http.Call, admin: ClusterAdmin, command: RestoreVolume) -> RestoredVolumeView:
@@ -121,7 +133,7 @@ async def _from_the_state(call: http.Call, command: RestoreVolume, kept: KeptVol
     if call.service.registry.state.volume(command.namespace, id) is None:
         await _ask_for_the_disk(call, _registering(replace(kept.volume, id=id)))
     try:
-        done = await http.commit(http.further(call), replace(command, external_id=kept.volume.external_id))
+        done = await http.commit(_with_its_key(call), replace(command, external_id=kept.volume.external_id))
     except http.Refused as refused:
         if refused.reason == VOLUME_EXISTS and not (command.new_id or can_swap(call.service.registry.state, kept)):
             refused.text += (
@@ -164,7 +176,7 @@ async def _from_the_log(
     is_one_step = bool(facts) and state.has(levels.FACTS)
     try:
         done = await http.commit(
-            http.further(call), RegisterWithFacts(register, {key: facts}) if is_one_step else register
+            _with_its_key(call), RegisterWithFacts(register, {key: facts}) if is_one_step else register
         )
     except http.Refused as refused:
         if refused.status == _EXISTS:

@@ -16,6 +16,7 @@ from volstore.cli.nodes import removal
 from volstore.cli.nodes.fences import MUST_BE_RESET, confirm
 from volstore.cli.volumes import copy_states
 from volstore.cli_common.arguments import SingleDash, connected
+from volstore.cli_common.drawn_secrets import with_new_secret
 from volstore.cli_common.output import Failed, NotFound, complain, echo, failing
 from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.protocol.join_token import TTLS
@@ -170,7 +171,7 @@ def _invite(client: SyncClient, hosts: list[_Host]) -> None:
         role = "server" if host.is_server else "node"
         if role not in tokens:
             try:
-                tokens[role] = client.put("/v1/join/token", {"Role": role, "TTL": TTLS[role]})["Token"]
+                tokens[role] = with_new_secret(client, "/v1/join/token", {"Role": role, "TTL": TTLS[role]})["Token"]
             except ClientError as error:
                 complain(f"Warning: no join token was made: {error}")
                 return

@@ -100,7 +100,8 @@ def restore(client: SyncClient, volume_id: str, new_id: str, disk: str) -> None:
     if warning := headers.get(WARNING, ""):
         complain(f"Warning: {warning}")
     named = f' under the ID "{answer["ID"]}"' if answer["ID"] != volume_id else ""
-    echo(f'Restored volume "{volume_id}" as it was at index {answer["FromIndex"]}{named}')
+    when = f" as it was at index {answer['FromIndex']}" if answer["FromIndex"] else ""
+    echo(f'Restored volume "{volume_id}"{when}{named}')
 
 
 @click.command(

@@ -1,5 +1,9 @@
 """`commit` is the only way from an endpoint to the log. It handles rights, idempotency, limits, quota and audit, in
-this order, so that no endpoint can forget any of them."""
+this order, so that no endpoint can forget any of them.
+
+A request with an Idempotency-Key gets an answer that depends on the state only through the log, because only the log
+remembers the key. Otherwise a late copy of the request could take effect in a later state.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +18,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from volstore.core import room
+from volstore.core.answers import LONGEST_TEXT, RememberAnswer
 from volstore.core.commands import Command, cost_of, may, named_in, quota_refusal
 from volstore.core.quota import REWRITTEN_BYTES
 from volstore.core.rules import Refusal
 from volstore.core.state import State
-from volstore.core.store.errors import ApiError, NoLeader, Overloaded
+from volstore.core.store.errors import ApiError, NoLeader, NotKnownToAll, Overloaded
 from volstore.core.store.outcomes import TOO_MANY_OF_ONE, Idempotency, Outcome
 from volstore.core.wording import for_people, not_found
 from volstore.http.auth.audit import NOT_AUDITED
@@ -34,6 +39,9 @@ C = TypeVar("C", bound=Command)
 T = TypeVar("T")
 
 _WRITTEN = Contact(last_contact=0, known_leader=True)
+_NOT_FINAL = frozenset((403, 429, 502, 503, 504))
+"""Refusals with these statuses aren't remembered. A caller without rights may not write to the log, and clients repeat
+a request under the same key after the other statuses."""
 
 
 class Committed(Struct, Generic[C], frozen=True, gc=False):
@@ -53,10 +61,16 @@ class Committed(Struct, Generic[C], frozen=True, gc=False):
         index = self.outcome.index
         return Reply(json=json, headers={"X-Nomad-Index": str(index)} if index_only else freshness(index, self.contact))
 
+    def reply_without_row(self, call: Call, why: str, *, index_only: bool = False) -> Reply:
+        """Make the answer to a write whose result can't be shown any more. The write has taken effect, so the answer is
+        no refusal, but an empty object with a warning that says `why`."""
+        call.remarks.append(f"this request has taken effect, but {why}")
+        return self.reply(Json(b"{}"), index_only=index_only)
+
 
 class Unchanged(Struct, frozen=True):
     """A `prepare` returns this if there is nothing to do. Only a current state can tell that, so `contact` must be the
-    result of the barrier after which it looked."""
+    result of the barrier after which it looked. A request with an Idempotency-Key is committed nevertheless."""
 
     contact: Contact
 
@@ -145,34 +159,70 @@ async def commit(
                 continue
             try:
                 prepared = await step(call, command)
-            except ApiError:
-                # During the step's barrier this server has applied the first request with this key, so that request's
-                # outcome counts.
+            except ApiError as error:
+                # If another copy of the request has come first, the outcome of that copy counts.
                 if _is_repeated(registry.state, key):
                     break
-                raise
+                return Committed(command, await settle(call, error))
             if not isinstance(prepared, Unchanged):
                 command = prepared
-            elif not _is_repeated(registry.state, key):
+            elif key is None:
                 _check_rights(call, command)
                 return Committed(command, Outcome(registry.state.index), prepared.contact)
-        deadline = asyncio.get_running_loop().time() + (seconds or service.settings.deadline)
         if caller.restricted:
             service.written.take(caller.name(registry.state), len(call.body))
         await call.audited.attempted()
-        light = 1 if len(call.body) <= LIGHT_BODY else 0
-        service.scheduler.writes += light
-        try:
-            outcome = await registry.submit(command, deadline, key, caller.identity(registry.state))
-        finally:
-            service.scheduler.writes -= light
+        outcome = await _submit(call, command, key, seconds)
     finally:
         if leave is not None:
             leave()
+    return Committed(command, _accepted(registry.state, command, outcome))
+
+
+async def _submit(call: Call, command: Command, key: Idempotency | None, seconds: float = 0.0) -> Outcome:
+    service, registry = call.service, call.service.registry
+    deadline = asyncio.get_running_loop().time() + (seconds or service.settings.deadline)
+    light = 1 if len(call.body) <= LIGHT_BODY else 0
+    service.scheduler.writes += light
+    try:
+        return await registry.submit(command, deadline, key, call.caller.identity(registry.state))
+    finally:
+        service.scheduler.writes -= light
+
+
+def _accepted(state: State, command: Command, outcome: Outcome) -> Outcome:
     if outcome.status != 200:
-        reason = registry.state.outcomes.reason_of(outcome)
-        raise Refused(registry.state, command, outcome.status, outcome.text, reason, index=outcome.index)
-    return Committed(command, outcome)
+        reason = state.outcomes.reason_of(outcome)
+        raise Refused(state, command, outcome.status, outcome.text, reason, index=outcome.index)
+    return outcome
+
+
+async def settle(call: Call, refusal: ApiError | None = None) -> Outcome:
+    """End a request that this server has decided without a command: with `refusal`, or as a success.
+
+    The log remembers that under the request's Idempotency-Key, if there is one. If another copy of the request has come
+    first, the outcome of that copy counts instead. Returns the outcome if it is a success, and raises it otherwise.
+    """
+    registry, key = call.service.registry, _key(call)
+    if key is not None and (refusal is None or refusal.status not in _NOT_FINAL):
+        answer = RememberAnswer()
+        if refusal is not None:
+            answer = RememberAnswer(refusal.status, refusal.text[:LONGEST_TEXT], refusal.reason)
+        if call.caller.restricted:
+            call.service.written.take(call.caller.name(registry.state), len(answer.text))
+        try:
+            outcome = await _submit(call, answer, key)
+        except NotKnownToAll:
+            # During an upgrade from 0.6.0 the log can't store an answer, but it may have another copy's outcome.
+            await call.barrier()
+            found = registry.state.outcomes.find(key, registry.state.log_time)
+            is_same = found is not None and found.request_hash == key.request_hash
+            outcome = found.outcome if found and is_same else Outcome(registry.state.index, answer.status, answer.text)
+        if refusal is None or (outcome.status, outcome.text) != (answer.status, answer.text):
+            return _accepted(registry.state, answer, outcome)
+    if refusal is not None:
+        raise refusal
+    return Outcome(registry.state.index)
 
 
 def further(call: Call) -> Call:
@@ -278,15 +328,20 @@ class Pieces:
         repeated request has the same pieces."""
         return [rows[start:end] for start, end in pairwise((0, *self._call.cuts, len(rows)))]
 
-    async def commit(self, number: int, piece: C) -> Committed[C]:
-        """Commit the piece with this number, counted from 0. Raises ApiError, whose text says where the request
-        stopped."""
-        call, key = self._call, self._call.idempotency
+    def call_of(self, number: int) -> Call:
+        """Derive the call for the piece with this number, which has an Idempotency-Key of its own."""
+        key = self._call.idempotency
         if key is not None and number:
             # The tab keeps these keys apart from clients' keys, which can't have one.
             key = replace(key, key=f"{key.key}\t{number}")
+        return replace(further(self._call), idempotency=key)
+
+    async def commit(self, number: int, piece: C) -> Committed[C]:
+        """Commit the piece with this number, counted from 0. Raises ApiError, whose text says where the request
+        stopped."""
+        call = self._call
         try:
-            done = await commit(replace(further(call), idempotency=key), piece)
+            done = await commit(self.call_of(number), piece)
         except ApiError as error:
             if self.index:
                 error.text += f"; the batch is written in pieces, and its first {call.cuts[number - 1]} rows are done"

@@ -90,6 +90,8 @@ class Endpoint:
     """True if the answer may contain secrets. The request then goes into the audit log, although it is a read."""
     query: tuple[Parameter, ...] = field(init=False)
     """These are all the query parameters that the endpoint knows. `ignored.py` decides what happens to others."""
+    takes_key: bool = False
+    """True if the endpoint changes the registry, and so obeys an Idempotency-Key."""
     any_query: bool = False
     """True if any query is accepted. An identity provider chooses the parameters with which it sends a browser back."""
     known: frozenset[str] = field(init=False)
@@ -143,6 +145,7 @@ class Write(Endpoint):
 
     need: Rule = management
     before_body: Rule = management
+    takes_key: bool = True
     reply: Callable[[Call], Awaitable[Reply]]
     always: ClassVar[tuple[Parameter, ...]] = (*EVERYWHERE, *WRITING)
 

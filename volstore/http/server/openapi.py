@@ -130,7 +130,7 @@ def _operation(route: Route, method: str, endpoint: Endpoint, schema_of: dict[st
     if "{id}" in route.path:
         id_schema = {"type": "string", "minLength": 1, "maxLength": 256}
         parameters.insert(0, {"name": "id", "in": "path", "required": True, "schema": id_schema})
-    if isinstance(endpoint, Write):
+    if endpoint.takes_key:
         parameters.append(
             {
                 "name": "Idempotency-Key",
@@ -164,7 +164,7 @@ def statuses(endpoint: Endpoint) -> tuple[int, ...]:
         found.add(200)
     if isinstance(endpoint, Read | Write):
         found.add(503)
-    if isinstance(endpoint, Write):
+    if endpoint.takes_key:
         found.add(409)  # The Idempotency-Key may belong to another request.
     if endpoint.body is not None or endpoint.largest_body:
         found |= {408, 413}
