@@ -288,7 +288,10 @@ async def test_a_new_target_keeps_the_password_and_any_change_is_announced(passw
         return cluster.restic.places[address].password == password, "the password has changed" in done.stderr
 
     assert await set_up("/nas") == (True, False)
-    assert await set_up("/other", "--new") == (True, False)
+    assert await set_up("/other", "--new") == (False, True)  # The namespace `lab` has the former password too.
+    own = cluster.restic.places["/other"].password
+    assert await set_up("/unshared", "--new") == (False, False)
+    assert cluster.restic.places["/unshared"].password == own
     assert await set_up("/after-a-theft", "--new", "--password-file", "-", stdin=b"other") == (False, True)
     assert await set_up("/nas", "--read-only") == (True, True)
     assert await set_up("/own") == (False, True)

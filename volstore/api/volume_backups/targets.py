@@ -85,7 +85,8 @@ _SCHEDULE: http.Object[TuneBackups] = http.Object(
 
 async def _leaving_the_old_target(call: http.Call, command: SettingUp) -> SettingUp:
     """Say which backups leave the list. A new target gets the password that the owner has stored, unless that is the
-    password of another cluster, whose target was only read."""
+    password of another cluster, whose target was only read. With `is_new` the applier decides: it keeps the password
+    only if nobody else is known to have it."""
     await call.barrier()
     state, namespace = call.service.registry.state, command.namespace
     old = state.volume_backups.targets.get(namespace)
@@ -95,7 +96,7 @@ async def _leaving_the_old_target(call: http.Call, command: SettingUp) -> Settin
             f"this setup leaves the target {old.address}, whose {count} backup(s) stay there but leave the list. "
             f"To go back, run {catalogue.advice('setup', namespace, old.address)}"
         )
-    if old is None or state.volume_backups.is_read_only(namespace):
+    if old is None or command.is_new or state.volume_backups.is_read_only(namespace):
         return command
     return replace(command, new_password=old.secrets[PASSWORD])
 

@@ -310,8 +310,8 @@ def setup(
 
     Run this again to print the password again, to change the secrets, or to read the list anew. Typed by hand, it asks
     before it leaves a target that has backups, and a setup of the former target undoes that. A new target keeps the
-    password, unless you give another password with --new, or the former target was only read. It needs a management
-    token.
+    password, unless the former target was only read. With --new, it gets the password that you give, or else a
+    password of its own if others share the former password. It needs a management token.
     """
     if remove == (target is not None):
         raise click.UsageError("give a TARGET, or --remove")
