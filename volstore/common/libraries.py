@@ -15,21 +15,10 @@ def check_server() -> None:
     """Raise UnfitLibrary if a library of the server lacks a name. The libraries are imported only here, so that a node
     agent doesn't load them."""
     import re2
-    from aiohttp.web import RequestHandler
+    from aiohttp.web import RequestHandler, StreamResponse
 
-    _require(
-        "aiohttp",
-        RequestHandler,
-        "_request_count",
-        "_waiter",
-        "_close",
-        "_messages",
-        "_task_handler",
-        "_reading_paused",
-        "_buffer_paused",
-        "_pause_transport_reading",
-        "_resume_transport_reading",
-    )
+    _require("aiohttp", RequestHandler, "_messages", "_task_handler")
+    _require("aiohttp", StreamResponse, "_length_check")
     _require("google-re2", re2, "_Anchor")
     _require("google-re2", re2.compile(b""), "_regexp")
 

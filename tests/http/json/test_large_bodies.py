@@ -546,7 +546,7 @@ async def test_large_pieces_of_many_connections_take_turns_of_the_loop_and_none_
 ) -> None:
     """Hundreds that came at once were all taken in one turn of the loop, of 190 ms of processor."""
     took, together = [], [0]
-    take, go_on = Connection._take, FairQueue._end
+    take, go_on = Connection._parse_body, FairQueue._end
 
     def slow(self: Connection, data: bytes) -> None:
         end = time.perf_counter() + (0.002 if len(data) >= LARGE_INPUT else 0)
@@ -560,7 +560,7 @@ async def test_large_pieces_of_many_connections_take_turns_of_the_loop_and_none_
         took.append(together[-1])
         together.append(0)
 
-    monkeypatch.setattr(Connection, "_take", slow)
+    monkeypatch.setattr(Connection, "_parse_body", slow)
     monkeypatch.setattr("volstore.http.limits.scheduler.LEAST_SHARE", 0)  # The clients keep this loop busy.
     monkeypatch.setattr(FairQueue, "_end", turn)
     body = b'{"Volumes":[]}' + b" " * (512 * 1024)
@@ -607,13 +607,13 @@ async def test_a_body_in_chunks_of_a_byte_is_taken_little_by_little_and_whole(
 ) -> None:
     """100,000 chunks that came in one piece took 170 ms in one turn of the loop."""
     taken: list[int] = []
-    take = Connection._take
+    take = Connection._parse_body
 
     def noted(self: Connection, data: bytes) -> None:
         taken.append(data.count(b"\r\n"))
         take(self, data)
 
-    monkeypatch.setattr(Connection, "_take", noted)
+    monkeypatch.setattr(Connection, "_parse_body", noted)
     rules = b'{"Name": "p", "Rules": "namespace \\"default\\" { policy = \\"read\\" }"}' + b" " * 20_000
     chunks = b"".join(b"1\r\n%c\r\n" % byte for byte in rules) + b"0\r\n\r\n"
     head = b"PUT /v1/acl/policy/p HTTP/1.1\r\nHost: x\r\nX-Nomad-Token: %s\r\nTransfer-Encoding: chunked\r\n\r\n"

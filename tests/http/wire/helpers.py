@@ -5,12 +5,22 @@ from __future__ import annotations
 import asyncio
 import ssl
 
+import pytest
 import trustme
+from aiohttp import http_parser, web_protocol
 
 from tests.http.conftest import Api
 
 GET = b"GET /v1/regions HTTP/1.1\r\nHost: x\r\n\r\n"
 Connected = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+PARSERS = ("HttpRequestParserC", "HttpRequestParserPy")
+
+
+def use_parser(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """aiohttp falls back to its parser in Python where its extension in C is missing."""
+    monkeypatch.setattr(web_protocol, "HttpRequestParser", getattr(http_parser, name))
 
 
 def request(method: str, target: str, body: bytes = b"", headers: bytes = b"") -> bytes:

@@ -38,26 +38,25 @@ async def test_a_name_that_is_private_in_aiohttp_means_what_it_did() -> None:
     _, writer = await asyncio.open_connection(*listening.sockets[0].getsockname())
     await until(lambda: connections)
     (ours,) = connections
-    assert (ours.heads_read, ours.waits_for_head, ours.is_closing) == (0, True, False)
+    assert (server.requests_count, ours.waits_for_head) == (0, True)
 
     head = b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"
     writer.write(head[:10])
-    await until(lambda: ours._head_bytes == 10)
-    assert (ours.heads_read, ours.waits_for_head) == (0, True)
+    await until(lambda: ours._intake.overhead == 10)
+    assert (server.requests_count, ours.waits_for_head) == (0, True)
     writer.write(head[10:])
     await handling.wait()
-    assert (ours.heads_read, ours.waits_for_head, ours._head_bytes) == (1, False, 0)
+    assert (server.requests_count, ours.waits_for_head, ours._intake.overhead) == (1, False, 0)
 
     go_on.set()
     await until(lambda: ours.waits_for_head)
-    assert ours.heads_read == 1
+    assert server.requests_count == 1
     writer.write(head)
-    await until(lambda: ours.heads_read == 2 and ours.waits_for_head)
+    await until(lambda: server.requests_count == 2 and ours.waits_for_head)
 
     ours.close()
-    assert ours.is_closing
     ours.data_received(head)
-    assert ours.heads_read == 2
+    assert ours.waits_for_head
     writer.close()
     listening.close()
     await server.shutdown()
@@ -86,7 +85,6 @@ async def test_what_a_client_left_behind_is_freed_without_the_garbage_collector(
     connections: list[weakref.ref[Connection]] = []
 
     async def handle(request: Any) -> web.Response:
-        request.protocol.start_request(request)
         handling.set()
         if "Wait" in request.headers:
             await loop.create_future()

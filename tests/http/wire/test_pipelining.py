@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 
 import pytest
+from aiohttp import web
 
 from tests.http.conftest import SETTINGS, Api, serve, volume
 from tests.http.wire.helpers import all_of, answer, connect, request
@@ -137,13 +138,13 @@ async def test_a_body_may_arrive_after_its_head(api: Api, cut: int, monkeypatch:
 
 def _taken(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """The sizes of the pieces that connections hand to aiohttp's parser."""
-    sizes, take = [], Connection._take
+    sizes, take = [], web.RequestHandler.data_received
 
     def noted(self: Connection, data: bytes) -> None:
         sizes.append(len(data))
         take(self, data)
 
-    monkeypatch.setattr(Connection, "_take", noted)
+    monkeypatch.setattr(web.RequestHandler, "data_received", noted)
     return sizes
 
 
@@ -160,6 +161,7 @@ async def test_little_is_read_behind_a_request_that_waits(api: Api, behind: byte
     """Also not between two requests that wait one after the other."""
     await api.report_node()
     index = await api.register("v")
+    before = api.server._runner.server.requests_count
     reader, writer = await connect(api)
     waits = [request("GET", f"/v1/volume/csi/v?index={index + n}&wait=30s") for n in range(waiting)]
     writer.write(b"".join(waits))
@@ -171,8 +173,9 @@ async def test_little_is_read_behind_a_request_that_waits(api: Api, behind: byte
         await api.register("v", Context={"number": str(number)})
         await answer((reader, writer), b"")
         await until(lambda: len(api.registry.watch) == 1)
-    assert (connection.heads_read, connection.transport.is_reading()) == (waiting, False)
-    assert PIPELINED_BYTES < len(connection._pipelined) <= PIPELINED_BYTES + 256 * 1024  # one read of the event loop
+    begun = api.server._runner.server.requests_count - before - (waiting - 1)  # without the registers
+    assert (begun, len(connection._messages), connection.transport.is_reading()) == (waiting, 0, False)
+    assert PIPELINED_BYTES < len(connection._intake.waiting) <= PIPELINED_BYTES + 256 * 1024  # one read
     writer.transport.abort()
 
 
@@ -209,7 +212,7 @@ async def test_an_unfinished_head_behind_a_request_has_the_limits_of_any_head(
     await until(lambda: len(api.registry.watch) == 1)
     head = b"GET / HTTP/1.1\r\n" + (b"X: " + b"x" * 3000 + b"\r\n") * headers
     connected[1].write(head)
-    await until(lambda: any(len(one._pipelined) == len(head) for one in api.server._runner.server.connections))
+    await until(lambda: any(len(one._intake.waiting) == len(head) for one in api.server._runner.server.connections))
     await api.register("v", Context={"changed": "yes"})
     assert (await answer(connected, b"")).startswith(b"HTTP/1.1 200 ")
     assert (await all_of(connected)).split()[1] == status
@@ -222,7 +225,7 @@ async def test_the_body_of_a_refused_request_is_not_taken_for_a_head(api: Api) -
     (connection,) = api.server._runner.server.connections
     connected[1].write(bytes(20_000))
     await until(lambda: connection.waits_for_head)
-    assert connection._head_timer is None
+    assert connection._timer is None
     assert (await answer(connected, request("GET", "/v1/regions"))).split()[1] == b"200"
     connected[1].close()
 

@@ -33,6 +33,12 @@ PIPELINED_BYTES = 64 * KIB
 
 The reading doesn't pause at once, because the event loop notices a hang-up only while it reads.
 """
+UNREAD_BODY = 64 * KIB
+"""A connection isn't read any further while so many bytes of a body wait for the request's handler."""
+FRAMING_FOR_A_BYTE = 32
+"""Each byte of data in a chunked body may come with so many bytes of sizes, line ends and chunk extensions. What
+exceeds that counts against `max_header_bytes`, together with the trailers.
+"""
 
 SMALL_BODY = 64 * KIB
 RESERVED_FOR_SMALL = 4
@@ -105,8 +111,10 @@ LARGE_INPUT = 32 * KIB
 """From this size on, input waits for the scheduler before it is parsed."""
 MANY_LINES = 1000
 """Input with more line ends than this may be a body in tiny chunks, so it waits for the scheduler too."""
+LINES_FOR_A_PIECE = 10
+"""Handing a piece of input to the parser costs as much as so many lines."""
 SMALL_INPUT = 4 * KIB
-"""Input with MANY_LINES is parsed in pieces of this size.
+"""A chunked body is parsed in pieces of this size.
 
 A request's head that is longer than this waits for the scheduler.
 """

@@ -5,27 +5,23 @@ from __future__ import annotations
 import asyncio
 import logging
 import select
-from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
+from typing import Any, cast
 
 import structlog
 from aiohttp import EMPTY_PAYLOAD, StreamReader, web
+from aiohttp.abc import AbstractStreamWriter
+from aiohttp.http import RawRequestMessage
 from aiohttp.http_exceptions import BadHttpMessage, HttpProcessingError, LineTooLong
 
+from volstore.http.limits import table
 from volstore.http.limits.capacity import Ticket
 from volstore.http.limits.scheduler import FairQueue
-from volstore.http.limits.table import (
-    INPUT_SECONDS,
-    LARGE_INPUT,
-    MANY_LINES,
-    MOST_HEADERS,
-    PIPELINED_BYTES,
-    SMALL_INPUT,
-)
 from volstore.http.server.settings import HttpSettings
 from volstore.http.wire.answers import FAREWELL, last_words
-from volstore.http.wire.request import headers_too_large, url_too_long
+from volstore.http.wire.intake import Intake
+from volstore.http.wire.request import TrailersTooLarge, drop_tracebacks, headers_too_large, url_too_long
 
 _HANG_UP_CHECKS = 1.0
 """The seconds between two checks for a hang-up while pipelined input has paused the reading."""
@@ -35,8 +31,19 @@ _AFTER_END_OF_INPUT = 0.1
 _log = structlog.get_logger("volstore.http")
 
 
-def _has_many_lines(data: bytes) -> bool:
-    return len(data) > MANY_LINES and data.count(b"\n") > MANY_LINES
+def build_request(
+    message: RawRequestMessage,
+    body: StreamReader,
+    connection: web.RequestHandler,
+    writer: AbstractStreamWriter,
+    task: asyncio.Task[None],
+) -> web.BaseRequest:
+    """The server's request factory. Raises ValueError for a URL or a Content-Length that only the parser accepts."""
+    if not message.path:
+        raise ValueError("the request has no URL")
+    request = web.BaseRequest(message, body, connection, writer, task, task.get_loop())
+    _ = request.content_length
+    return request
 
 
 def _drop_cancellation(task: asyncio.Task[None]) -> None:
@@ -46,72 +53,38 @@ def _drop_cancellation(task: asyncio.Task[None]) -> None:
             task.result()
 
 
-class _Handler(web.RequestHandler):
-    """aiohttp's handler of a connection, with public names for its private attributes.
-
-    Limiting the time and size of a head needs to know when it is complete, and aiohttp has no public API for that.
-    `test_connection.py` fails when a name changes its meaning. Two private methods are also used:
-    `_pause_transport_reading`, and `_resume_transport_reading`, which `Connection` overrides to wait for the scheduler.
-    """
-
-    __slots__ = ()
-
-    @property
-    def heads_read(self) -> int:
-        """The number of complete heads so far. aiohttp counts them in `data_received`, before a handler runs."""
-        return self._request_count
-
-    @property
-    def is_closing(self) -> bool:
-        """Whether further input is ignored, because `close()` was called."""
-        return self._close
-
-    @property
-    def pauses_reading(self) -> bool:
-        """Whether aiohttp has paused reading, for an unread body (`_reading_paused`) or for queued requests
-        (`_buffer_paused`).
-        """
-        return self._reading_paused or self._buffer_paused
-
-    def break_cycles(self) -> None:
-        """Free what the client of a lost connection has sent.
-
-        Reference cycles would keep that data until the next garbage collection (server/gc_policy.py). It lies in
-        requests that were never begun (`_messages`), and in the frame of the handler's task (`_task_handler`).
-        """
-        for message, _ in self._messages:
-            if (fault := getattr(message, "exc", None)) is not None:
-                fault.__traceback__ = None
-        self._messages.clear()
-        if self._task_handler is not None:
-            self._task_handler.add_done_callback(_drop_cancellation)
-
-
-class Connection(_Handler):
+class Connection(web.RequestHandler):
     """A connection that aiohttp serves, with limits on time and size. It gives back its ticket when it ends.
 
-    The head of a request must be complete within `head_deadline` after its first byte (the first one: after the
-    connection began), and within the size limits. The connection is closed after `idle_timeout` without a request, or
-    after `send_deadline` without progress of an answer. aiohttp itself limits only the idle time. Large pieces wait in
-    `queue`, and reading pauses meanwhile.
+    **aiohttp gets only the input of the request that it is working on, and each piece is counted.** A byte either
+    reaches the request's body, which `receive_body` limits, or counts against the limit on headers. All other input
+    waits unparsed in the `Intake` or in the kernel: input behind a complete request, the rest of a body that nobody
+    reads yet, and costly input until its turn in `queue`. After the first fault aiohttp gets nothing more.
 
-    Input that follows a complete request is *pipelined*, and stays unparsed until that request is answered. aiohttp
-    would otherwise read up to 32 further requests with their bodies, and no limit would count that memory.
+    **Whenever the connection waits for its client, a time-out is running.** A head has `head_deadline` from its first
+    byte (the first head: from the start of the connection), and an answer has `send_deadline` to make progress.
+    `receive_body` limits the time for a body. aiohttp limits the idle time, and the time for a body that nobody wants.
+    When aiohttp's task ends, for whatever reason, `start` ends the connection.
+
+    aiohttp has no public way to learn that a head is complete, so this class reads its queue `_messages`.
     """
 
     __slots__ = (
-        "_answered",
         "_body",
+        "_body_is_full",
         "_hang_up_timer",
-        "_head_bytes",
-        "_head_timer",
+        "_ignores_input",
+        "_intake",
+        "_is_answering",
+        "_is_last_request",
+        "_is_paused",
         "_limits",
-        "_pipelined",
         "_queue",
         "_send_timer",
-        "_taking",
         "_ticket",
-        "_untaken",
+        "_timer",
+        "_turn",
+        "_wire",
     )
 
     def __init__(
@@ -123,74 +96,89 @@ class Connection(_Handler):
             # The two limits must differ, because aiohttp's error tells only by its number which limit was exceeded.
             max_line_size=limits.max_url_bytes,
             max_field_size=limits.max_header_bytes + (limits.max_header_bytes == limits.max_url_bytes),
-            max_headers=MOST_HEADERS,
+            max_headers=table.MOST_HEADERS,
+            read_bufsize=table.UNREAD_BODY // 2,  # aiohttp calls `pause_reading` at twice this size.
             **options,
         )
         self._ticket = ticket
         self._limits = limits
         self._queue = queue
-        self._untaken: deque[bytes] = deque()
-        self._taking: asyncio.Task[None] | None = None
-        self._head_bytes = 0
-        self._head_timer: asyncio.TimerHandle | None = None
-        self._send_timer: asyncio.TimerHandle | None = None
-        self._answered = 0
+        self._intake = Intake(limits)
+        self._wire: asyncio.Transport | None = None
+        """The transport, until the connection is lost. aiohttp forgets `transport` as soon as it begins to close it."""
         self._body: StreamReader = EMPTY_PAYLOAD
-        """The body of the last request whose handler has started."""
-        self._pipelined = b""
+        """The body of the last request whose head is parsed."""
+        self._is_answering = False
+        self._is_last_request = False
+        self._body_is_full = False
+        self._ignores_input = False
+        self._is_paused = False
+        self._turn: asyncio.Task[None] | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        """The time-out of a head, or of the connection's end."""
+        self._send_timer: asyncio.TimerHandle | None = None
         self._hang_up_timer: asyncio.TimerHandle | None = None
 
     @property
-    def unanswered(self) -> int:
-        """The number of requests whose heads are parsed, and whose answers aren't complete."""
-        return self.heads_read - self._answered
-
-    @property
     def waits_for_head(self) -> bool:
-        return not self.unanswered and self._body.is_eof()
+        return not self._is_answering and self._body.is_eof()
 
     @property
-    def _holds_input(self) -> bool:
-        """Whether input must stay unparsed, because it follows a complete request or the next handler has yet to start.
+    def has_pipelined_input(self) -> bool:
+        """Whether the client has sent more behind the request that is being answered."""
+        return bool(self._intake.waiting) and self._has_whole_request
 
-        Only `start_request` and `finish_response` can end this, and both then parse the held input first. So no later
-        input can overtake it.
-        """
-        return self.unanswered > 0 and self._body.is_eof()
+    @property
+    def _has_whole_request(self) -> bool:
+        return self._is_answering and self._body.is_eof()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._wire = cast(asyncio.Transport, transport)
+        self._set_timer(self._limits.head_deadline, self._head_late)
         super().connection_made(transport)
-        self._await_head()
 
     def connection_lost(self, exc: BaseException | None) -> None:
         self._ticket.give_back()
-        self._body = EMPTY_PAYLOAD
-        self._pop_pipelined()
-        self._untaken.clear()
-        if self._taking is not None:
-            self._taking.cancel()
-            self._taking = None
-        self._head_done()
+        self._wire = None
+        self._ignore_input()
+        self._stop_timer()
         self._sent()
-        self.break_cycles()
+        self._break_cycles()
         super().connection_lost(exc)
 
+    def _break_cycles(self) -> None:
+        """Free what the client of a lost connection has sent.
+
+        Reference cycles would keep that data until the next garbage collection (server/gc_policy.py). They run through
+        the tracebacks of faults, and through the frame of aiohttp's task (`_task_handler`).
+        """
+        for fault in (self._body.exception(), *(getattr(message, "exc", None) for message, _ in self._messages)):
+            drop_tracebacks(fault)
+        self._body = EMPTY_PAYLOAD
+        self._messages.clear()
+        if self._task_handler is not None:
+            self._task_handler.add_done_callback(_drop_cancellation)
+
+    async def start(self) -> None:
+        """Run aiohttp's loop over the requests, and see to it that the connection doesn't outlive that loop."""
+        try:
+            await super().start()
+        except ValueError:  # aiohttp calls `build_request` outside its own handling of errors.
+            self._refuse_unreadable_head()
+            await asyncio.sleep(FAREWELL)
+        finally:
+            self.force_close()
+            if self._wire is not None:  # Closing waits until the client has read the rest of the last answer.
+                self._set_timer(self._limits.send_deadline, self._abort)
+
+    def close(self) -> None:
+        super().close()
+        self._ignore_input()
+
     def data_received(self, data: bytes) -> None:
-        if not data or self.is_closing:  # aiohttp calls this with empty data to continue with its own buffer.
-            self._take(data)
-        elif self._holds_input:
-            self._pipelined += data
-            if len(self._pipelined) > PIPELINED_BYTES:
-                self._pause_transport_reading()
-                if self._hang_up_timer is None:
-                    self._plan_hang_up_check()
-        elif self._untaken or self._is_costly(data):
-            if not self._untaken:
-                self._taking = asyncio.create_task(self._take_in_slices())
-            self._untaken.append(data)
-            self._pause_transport_reading()
-        else:
-            self._take(data)
+        if not self._ignores_input:
+            self._intake.waiting += data
+            self._advance()
 
     def eof_received(self) -> bool:  # type: ignore[override]  # aiohttp's own method never keeps a connection open.
         """Return whether the connection stays open for a moment.
@@ -198,38 +186,148 @@ class Connection(_Handler):
         Programs such as socat and `nc -N` end their side right after the request, and then read the answer. That looks
         the same as a hang-up, so a request that waits, such as a blocking query, is still cancelled soon.
         """
-        if not self._holds_input or self.transport is None or not self.transport.can_write_eof():  # TLS can't do that.
+        has_answer_due = self._is_answering and (self._body.is_eof() or self._ignores_input)
+        if not has_answer_due or self.transport is None or not self.transport.can_write_eof():  # TLS can't do that.
             return False
         asyncio.get_running_loop().call_later(_AFTER_END_OF_INPUT, self.transport.close)
         return True
 
-    def start_request(self, request: web.BaseRequest) -> None:
-        """The handler of each request must call this first."""
-        self._body = request.content
-        if self._pipelined:
-            self._take_pipelined()
+    def pause_reading(self) -> None:
+        """A body calls this when too much of it is unread. aiohttp's own method would also stop the parser in the
+        middle of a piece, and the rest of that piece couldn't be counted."""
+        self._body_is_full = True
+
+    def resume_reading(self, resume_parser: bool = True) -> None:
+        """A body calls this when it is read or has ended, so possibly from inside the parser."""
+        if self._body_is_full:
+            self._body_is_full = False
+            asyncio.get_running_loop().call_soon(self._advance)
 
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
+        if self._is_last_request:
+            resp.force_close()
         finished = await super().finish_response(request, resp, start_time)
-        self._answered += 1
-        if self._pipelined:
-            self._take_pipelined()
+        if self._is_last_request:
+            self._say_farewell()
+            await asyncio.sleep(FAREWELL)
+            self.force_close()
+        elif resp.keep_alive:
+            self._is_answering = False
+            if self._intake.waiting:
+                self._advance()
         return finished
 
-    def _take_pipelined(self) -> None:
-        if not self._holds_input:
-            self.data_received(self._pop_pipelined())
-            if not self.pauses_reading:
-                self._resume_transport_reading()
+    def _advance(self, *, has_turn: bool = False) -> None:
+        """Give aiohttp the input that it may have now. Costly input waits for a turn in the queue."""
+        intake, size_so_far, lines = self._intake, 0, 0
+        while intake.waiting and self._turn is None and not (self._body_is_full or self._has_whole_request):
+            is_head = self.waits_for_head
+            size = intake.next_size(is_head=is_head)
+            is_first, size_so_far = not size_so_far, size_so_far + size
+            if not intake.body_left:  # A chunk of one byte costs as much to parse as kilobytes in one chunk.
+                lines += intake.waiting.count(b"\n", 0, size) + table.LINES_FOR_A_PIECE
+            if has_turn:
+                must_wait = lines > table.MANY_LINES and not is_first
+            else:
+                is_large = size_so_far >= table.LARGE_INPUT or (is_head and size > table.SMALL_INPUT)
+                must_wait = lines > table.MANY_LINES or is_large
+            if must_wait:
+                self._turn = asyncio.create_task(self._take_turn())
+            elif is_head:
+                self._parse_head(intake.take(size))
+            else:
+                self._parse_body(intake.take(size))
+        self._regulate_reading()
 
-    def _pop_pipelined(self) -> bytes:
-        if self._hang_up_timer is not None:
+    async def _take_turn(self) -> None:
+        await self._queue.wait(self._ticket.client, table.INPUT_SECONDS)
+        self._turn = None
+        try:
+            self._advance(has_turn=True)
+        except Exception as fault:
+            loop = asyncio.get_running_loop()
+            loop.call_exception_handler({"message": "reading a request failed", "exception": fault})
+            self._abort()
+
+    def _parse_head(self, piece: bytes) -> None:
+        try:
+            super().data_received(piece)
+        except ValueError:  # aiohttp's parser in Python lets this through for a Content-Length of thousands of digits.
+            self._refuse_unreadable_head()
+            return
+        if self._messages:
+            self._begin_request()
+            return
+        self._intake.count(len(piece), 0)
+        if self._intake.is_over_limit:
+            self._last_words(431, "Request Header Fields Too Large", headers_too_large(self._limits))
+        elif self._timer is None and piece.strip(b"\r\n"):  # Old clients send a line end after a body, and are idle.
+            self._set_timer(self._limits.head_deadline, self._head_late)
+
+    def _begin_request(self) -> None:
+        message, self._body = self._messages[0]
+        self._is_answering = True
+        self._stop_timer()
+        if not isinstance(message, RawRequestMessage) or len(self._messages) > 1:
+            self._end_after_answer()  # The head is malformed, and aiohttp has queued the fault in its place.
+        elif self._body.is_eof():
+            self._intake.expect_head()
+        else:
+            self._intake.expect_body(int(message.headers.get("Content-Length", "").lstrip("0") or 0))
+
+    def _parse_body(self, piece: bytes) -> None:
+        body, intake = self._body, self._intake
+        is_chunked, received, queued = not intake.body_left, body.total_bytes, len(self._messages)
+        super().data_received(piece)
+        intake.count(len(piece), body.total_bytes - received)
+        if intake.is_over_limit:
+            self._fail_body(TrailersTooLarge(self._limits))
+        elif len(self._messages) > queued or body.exception() is not None:
+            # The parser in C queues a fault as if it were a further request, and the parser in Python fails the body.
+            self._fail_body(web.RequestPayloadError())
+        elif body.is_eof():
+            intake.expect_head()
+            if is_chunked and intake.may_have_had_trailers:
+                # The parser in C keeps the last trailer, and would make it a header of the next request. Behind a
+                # proxy, that request may be another client's.
+                self._end_after_answer()
+
+    def _fail_body(self, fault: web.RequestPayloadError) -> None:
+        drop_tracebacks(self._body.exception())
+        self._body.set_exception(fault)
+        self._end_after_answer()
+
+    def _end_after_answer(self) -> None:
+        self._is_last_request = True
+        self._ignore_input()
+
+    def _ignore_input(self) -> None:
+        self._ignores_input, self._body_is_full = True, False
+        self._intake.waiting.clear()
+        if self._turn is not None:
+            self._turn.cancel()
+            self._turn = None
+        self._regulate_reading()
+
+    def _regulate_reading(self) -> None:
+        """Leave further input in the kernel while input waits here. Only behind a complete request may a little more
+        come in, because the event loop notices a hang-up only while it reads."""
+        waiting = len(self._intake.waiting)
+        is_crammed = waiting > table.PIPELINED_BYTES and self._has_whole_request
+        if is_crammed and self._hang_up_timer is None:
+            self._plan_hang_up_check()
+        elif not is_crammed and self._hang_up_timer is not None:
             self._hang_up_timer.cancel()
             self._hang_up_timer = None
-        data, self._pipelined = self._pipelined, b""
-        return data
+        pauses = is_crammed or self._body_is_full or self._turn is not None
+        if pauses != self._is_paused and self._wire is not None and not self._wire.is_closing():
+            self._is_paused = pauses
+            if pauses:
+                self._wire.pause_reading()
+            else:
+                self._wire.resume_reading()
 
     def _plan_hang_up_check(self) -> None:
         self._hang_up_timer = asyncio.get_running_loop().call_later(_HANG_UP_CHECKS, self._check_for_hang_up)
@@ -246,50 +344,6 @@ class Connection(_Handler):
         else:
             self._plan_hang_up_check()
 
-    def _is_costly(self, data: bytes) -> bool:
-        is_long_head = len(data) > SMALL_INPUT and self.waits_for_head and data.find(b"\r\n\r\n", 0, SMALL_INPUT) < 0
-        return is_long_head or len(data) >= LARGE_INPUT or _has_many_lines(data)
-
-    async def _take_in_slices(self) -> None:
-        while self._untaken:
-            await self._queue.wait(self._ticket.client, INPUT_SECONDS)
-            if len(data := self._untaken[0]) > SMALL_INPUT and _has_many_lines(data):
-                # A chunk of one byte costs as much to parse as kilobytes in one chunk, so cut such input into small
-                # pieces.
-                self._untaken.popleft()
-                self._untaken.extendleft(
-                    reversed([data[start : start + SMALL_INPUT] for start in range(0, len(data), SMALL_INPUT)])
-                )
-            try:
-                self._take(self._untaken[0])
-            except Exception as fault:
-                loop = asyncio.get_running_loop()
-                loop.call_exception_handler({"message": "reading a request failed", "exception": fault})
-                self._abort()
-                return
-            self._untaken.popleft()
-        if not self.pauses_reading:
-            self._resume_transport_reading()
-
-    def _resume_transport_reading(self) -> None:
-        if not self._untaken and len(self._pipelined) <= PIPELINED_BYTES:
-            super()._resume_transport_reading()
-
-    def _take(self, data: bytes) -> None:
-        if self.is_closing:
-            return
-        before, is_head = self.heads_read, bool(data) and self.waits_for_head
-        super().data_received(data)
-        if self.heads_read != before:
-            self._head_done()
-        elif is_head:
-            self._head_bytes += len(data)
-            # The request line and line ends don't count as headers, but they need a limit, too.
-            if self._head_bytes > self._limits.max_header_bytes + self._limits.max_url_bytes + 1024:
-                self._last_words(431, "Request Header Fields Too Large", headers_too_large(self._limits))
-            elif self._head_timer is None:
-                self._await_head()
-
     def pause_writing(self) -> None:
         super().pause_writing()
         self._send_timer = asyncio.get_running_loop().call_later(self._limits.send_deadline, self._abort)
@@ -303,8 +357,7 @@ class Connection(_Handler):
     ) -> web.StreamResponse:
         """Answer bytes that aiohttp can't parse with our own status and a text of one line."""
         response = super().handle_error(request, status, exc, message)
-        if isinstance(exc, HttpProcessingError):
-            exc.__traceback__ = None  # The traceback is part of a reference cycle that holds the request's bytes.
+        drop_tracebacks(exc)
         if isinstance(exc, LineTooLong) and exc.args[1] == self.max_line_size:
             status, text = 414, url_too_long(self._limits)
         elif isinstance(exc, LineTooLong) or (isinstance(exc, BadHttpMessage) and "many headers" in exc.message):
@@ -319,37 +372,41 @@ class Connection(_Handler):
         answer.force_close()
         return answer
 
-    def _await_head(self) -> None:
-        self._head_timer = asyncio.get_running_loop().call_later(self._limits.head_deadline, self._head_late)
+    def _set_timer(self, seconds: float, then: Callable[[], None]) -> None:
+        self._stop_timer()
+        self._timer = asyncio.get_running_loop().call_later(seconds, then)
 
-    def _head_done(self) -> None:
-        self._head_bytes = 0
-        if self._head_timer is not None:
-            self._head_timer.cancel()
-            self._head_timer = None
+    def _stop_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
 
     def _head_late(self) -> None:
-        self._head_timer = None
-        if self.is_closing or not self.waits_for_head:
-            return
-        if self._head_bytes:
+        if self._intake.overhead:
             text = f"the head of the request did not come within {self._limits.head_deadline:g} s"
             self._last_words(408, "Request Timeout", text)
         else:
             self.force_close()
 
+    def _refuse_unreadable_head(self) -> None:
+        self._last_words(400, "Bad Request", "validation: the URL or the Content-Length can't be read")
+
     def _last_words(self, status: int, phrase: str, text: str) -> None:
-        if self.transport is None:
-            return
-        self._head_done()
-        self._ticket.refused(status)
-        self.transport.write(last_words(status, phrase, text))
-        if self.transport.can_write_eof():
-            self.transport.write_eof()
-        # Ignore further input for a moment. Closing at once would make the kernel send a reset, which could destroy our
-        # answer.
-        self.close()
-        self._head_timer = asyncio.get_running_loop().call_later(FAREWELL, self.force_close)
+        """Refuse a request that has no handler."""
+        if self.transport is not None and not self.transport.is_closing():
+            self._ticket.refused(status)
+            self.transport.write(last_words(status, phrase, text))
+        self._say_farewell()
+        self._set_timer(FAREWELL, self.force_close)
+
+    def _say_farewell(self) -> None:
+        """End our side, and ignore further input. Closing at once would make the kernel send a reset, which could
+        destroy our answer."""
+        self._is_answering = False
+        self._ignore_input()
+        if self.transport is not None and not self.transport.is_closing() and self.transport.can_write_eof():
+            with suppress(OSError):  # The client has reset the connection, which the event loop is about to notice.
+                self.transport.write_eof()
 
     def _sent(self) -> None:
         if self._send_timer is not None:
@@ -358,8 +415,8 @@ class Connection(_Handler):
 
     def _abort(self) -> None:
         """Drop the connection at once. close() would wait for a client that doesn't read."""
-        if self.transport is not None:
-            self.transport.abort()
+        if self._wire is not None:
+            self._wire.abort()
 
 
 class ConnectionLog(logging.Logger):
@@ -367,7 +424,8 @@ class ConnectionLog(logging.Logger):
     defects."""
 
     def exception(self, msg: object, *args: object, exc_info: Any = True, **more: Any) -> None:
-        if isinstance(exc_info, HttpProcessingError):
+        if isinstance(exc_info, (HttpProcessingError, web.RequestPayloadError)):
             _log.debug("http_malformed_request", why=str(exc_info)[:200])
+            drop_tracebacks(exc_info)
         else:
             _log.error("http_connection_failed", what=str(msg), exc_info=exc_info)

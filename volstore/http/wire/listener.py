@@ -180,6 +180,9 @@ class HttpListener:
         return not connection.recv(1, socket.MSG_PEEK).isalpha()
 
     async def _turn_away(self, connection: socket.socket, why: TurnedAway) -> None:
+        if len(self._farewells) >= _MOST_FAREWELLS:  # These connections have no ticket, so nothing else limits them.
+            connection.close()
+            return
         answer = last_words(why.status, why.phrase, why.text, "Retry-After: 1\r\n")
         try:
             await self._loop.connect_accepted_socket(lambda: _Farewell(self._farewells, answer), connection)
