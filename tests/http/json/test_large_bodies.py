@@ -564,13 +564,14 @@ async def test_large_pieces_of_many_connections_take_turns_of_the_loop_and_none_
     monkeypatch.setattr("volstore.http.limits.scheduler.LEAST_SHARE", 0)  # The clients keep this loop busy.
     monkeypatch.setattr(FairQueue, "_end", turn)
     body = b'{"Volumes":[]}' + b" " * (512 * 1024)
-    request = b"PUT /v1/volume/csi/x HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % len(body) + body
+    head = b"PUT /v1/volume/csi/x HTTP/1.1\r\nHost: x\r\nX-Nomad-Token: %s\r\nContent-Length: %d\r\n\r\n"
+    request = head % (MANAGEMENT.encode(), len(body)) + body  # A stranger would be refused before the body.
 
     async def one() -> bytes:
         return await _head_of_answer(guarded, request)
 
     answers = await asyncio.gather(*(one() for _ in range(20)))
-    assert all(answer.startswith(b"HTTP/1.1 403 ") for answer in answers), answers
+    assert all(answer.startswith(b"HTTP/1.1 400 ") for answer in answers), answers
     assert sum(took) >= 20
     assert max(took) == 1
     assert max(together) == 1
