@@ -149,11 +149,10 @@ class Connection(web.RequestHandler):
     def _break_cycles(self) -> None:
         """Free what the client of a lost connection has sent.
 
-        Reference cycles would keep that data until the next garbage collection (server/gc_policy.py). They run through
-        the tracebacks of faults, and through the frame of aiohttp's task (`_task_handler`).
+        Reference cycles would keep that data until the next garbage collection (server/gc_policy.py). It lies in a
+        failed body, in a request that was never begun (`_messages`), and in aiohttp's task (`_task_handler`).
         """
-        for fault in (self._body.exception(), *(getattr(message, "exc", None) for message, _ in self._messages)):
-            drop_tracebacks(fault)
+        drop_tracebacks(self._body.exception())
         self._body = EMPTY_PAYLOAD
         self._messages.clear()
         if self._task_handler is not None:
@@ -251,9 +250,14 @@ class Connection(web.RequestHandler):
             loop.call_exception_handler({"message": "reading a request failed", "exception": fault})
             self._abort()
 
+    def _parse(self, piece: bytes) -> None:
+        super().data_received(piece)
+        for message, _ in self._messages:
+            drop_tracebacks(getattr(message, "exc", None))
+
     def _parse_head(self, piece: bytes) -> None:
         try:
-            super().data_received(piece)
+            self._parse(piece)
         except ValueError:  # aiohttp's parser in Python lets this through for a Content-Length of thousands of digits.
             self._refuse_unreadable_head()
             return
@@ -280,7 +284,7 @@ class Connection(web.RequestHandler):
     def _parse_body(self, piece: bytes) -> None:
         body, intake = self._body, self._intake
         is_chunked, received, queued = not intake.body_left, body.total_bytes, len(self._messages)
-        super().data_received(piece)
+        self._parse(piece)
         intake.count(len(piece), body.total_bytes - received)
         if intake.is_over_limit:
             self._fail_body(TrailersTooLarge(self._limits))
@@ -357,7 +361,6 @@ class Connection(web.RequestHandler):
     ) -> web.StreamResponse:
         """Answer bytes that aiohttp can't parse with our own status and a text of one line."""
         response = super().handle_error(request, status, exc, message)
-        drop_tracebacks(exc)
         if isinstance(exc, LineTooLong) and exc.args[1] == self.max_line_size:
             status, text = 414, url_too_long(self._limits)
         elif isinstance(exc, LineTooLong) or (isinstance(exc, BadHttpMessage) and "many headers" in exc.message):
