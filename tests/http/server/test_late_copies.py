@@ -176,9 +176,7 @@ def writers(api):
 async def ready(api):
     await api.report_node()
     await api.register("v", AccessMode="single-node-writer")
-    await api.report_node("node-2")
     await api.allocate("a1")
-    await api.allocate("a2", NodeID="node-2")
     return api
 
 
@@ -202,10 +200,9 @@ async def test_a_release_that_took_effect_is_not_answered_as_refused(ready):
 
 
 async def test_a_late_copy_of_a_refused_claim_takes_no_volume(ready):
-    await claim(ready, "a1", "write")
-    assert await claim(ready, "a2", "write", **keyed("claim")) == 409
-    await claim(ready, "a1", "release")
-    assert (await claim(ready, "a2", "write", **keyed("claim")), writers(ready)) == (409, [])
+    assert await claim(ready, "a3", "write", **keyed("claim")) == 404
+    await ready.allocate("a3")
+    assert (await claim(ready, "a3", "write", **keyed("claim")), writers(ready)) == (404, [])
 
 
 async def test_a_release_with_the_beginning_of_an_id_stays_a_404(ready):
@@ -225,7 +222,6 @@ async def test_during_an_upgrade_a_refusal_is_still_answered(ready):
 async def test_the_copy_that_reaches_the_log_first_decides_for_both(ready, monkeypatch, others):
     """One server refuses its copy, but before that reaches the log, the other copy succeeds through another server."""
     ready.registry.other_members = others
-    await claim(ready, "a1", "write")
     submit, refused, go_on = ready.registry.submit, asyncio.Event(), asyncio.Event()
 
     async def paused_once(*arguments):
@@ -235,12 +231,12 @@ async def test_the_copy_that_reaches_the_log_first_decides_for_both(ready, monke
         return await submit(*arguments)
 
     monkeypatch.setattr(ready.registry, "submit", paused_once)
-    slow = asyncio.create_task(claim(ready, "a2", "write", **keyed("claim")))
-    await refused.wait()
-    await claim(ready, "a1", "release")
-    assert await claim(ready, "a2", "write", **keyed("claim")) == 200
+    slow = asyncio.create_task(claim(ready, "a3", "write", **keyed("claim")))
+    await asyncio.wait_for(refused.wait(), 60)
+    await ready.allocate("a3")
+    assert await claim(ready, "a3", "write", **keyed("claim")) == 200
     go_on.set()
-    assert (await slow, writers(ready)) == (200, ["a2"])
+    assert (await slow, writers(ready)) == (200, ["a3"])
 
 
 async def test_a_malformed_request_leaves_its_key_free(ready):
