@@ -66,17 +66,12 @@ def restore_volume(admin: ClusterAdmin) -> http.Admin:
         )
         call.audited.concerns((f"{command.namespace}/{command.id}",))
         await call.barrier()
-        view, refusal = None, None
         try:
-            view = None if http.repeats(call) else await _restore(call, admin, command)
+            view = await _restore_once(call, admin, command)
         except ApiError as error:
             if error.status in (404, 409, 410):
                 error.text += _other_ways(call, command, error.text)
-            refusal = error
-        if view is None:
-            # This returns only if another copy of the request has restored the volume. Its source is forgotten.
-            outcome = await http.settle(call, refusal)
-            view = RestoredVolumeView(0, command.new_id or command.id, outcome.index, command.namespace)
+            raise
         return http.Reply(json=http.Json(encode(view)), headers={"X-Nomad-Index": str(view.index)})
 
     return http.Admin(
@@ -94,6 +89,25 @@ def restore_volume(admin: ClusterAdmin) -> http.Admin:
         takes_key=True,
         reply=reply,
     )
+
+
+async def _restore_once(call: http.Call, admin: ClusterAdmin, command: RestoreVolume) -> RestoredVolumeView:
+    """Restore the volume, unless a copy of the request with the same Idempotency-Key has come first."""
+    refusal = None
+    try:
+        if not http.repeats(call):
+            return await _restore(call, admin, command)
+    except http.Refused:
+        raise  # The log has decided this refusal, and remembers it.
+    except ApiError as error:
+        refusal = error
+    try:
+        first = await http.settle(call, refusal)
+    except http.Refused as refused:
+        if refused.status == _EXISTS:
+            raise _exists(command.id) from None
+        raise
+    return RestoredVolumeView(0, command.new_id or command.id, first.index, command.namespace)
 
 
 def _with_its_key(call: http.Call) -> http.Call:
