@@ -3,7 +3,8 @@
     python -m volstore.drill.jepsen REPORT FOLDER
 
 REPORT is a drill's folder. A volume is a register that begins as `:absent`: deregistering writes that value, and
-finding no volume reads it. Requests without an answer are `:info`. Stale reads and refused writes are left out.
+finding no volume reads it. Requests without an answer are `:info`. Stale reads, refused writes and claims are left
+out.
 """
 
 from __future__ import annotations
@@ -46,7 +47,8 @@ def edn(history: Iterable[Operation]) -> Iterator[str]:
     free: list[int] = []
     busy: list[tuple[float, int]] = []
     count = 0
-    for number, operation in enumerate(sorted(history, key=lambda entry: entry.start)):
+    happened = (entry for entry in history if entry.input[0] != "cas" or entry.output is not False)
+    for number, operation in enumerate(sorted(happened, key=lambda entry: entry.start)):
         while busy and busy[0][0] < operation.start:
             heappush(free, heappop(busy)[1])
         process = heappop(free) if free else (count := count + 1)
@@ -72,6 +74,8 @@ def _did(operation: Operation) -> tuple[str, str]:
         case ("delete",):
             found_nothing = operation.end is not None and operation.output is False
             return "read" if found_nothing else "write", _ABSENT
+        case ("cas", old, new):
+            return "cas", f"[{_value(old)} {_value(new)}]"
         case ("read",):
             return "read", _value(operation.output)
         case other:

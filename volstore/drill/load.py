@@ -6,14 +6,16 @@ import asyncio
 import secrets
 from collections import deque
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from itertools import count
 from random import Random
 
+from volstore.drill.errands import Errand, Errands
 from volstore.drill.exchange import Exchange, outcome_of
 from volstore.drill.record import Absence, Event, Kind, Moment, Outcome, Rate, Request
 from volstore.drill.scenario import LoadSettings
 from volstore.drill.targets.target import Access, TargetServer
-from volstore.drill.volumes import NAMESPACE, VolumePool, prepare, value_of, volume_body
+from volstore.drill.volumes import NODE, holder_of, prepare, prepare_claims, value_of, why_no_cas
 
 # Finds the leader by polling every server. The report shows the leader, and some faults target it.
 
@@ -76,10 +78,9 @@ FIRST_WRITES = 6000
 """The rate halves after this many writes, because the servers store at most 50,000 Idempotency-Keys of one caller, each
 for ten minutes.
 """
-REPEATED = 0.05
-"""The share of acknowledged writes that are sent again with the same key, as a client does that lost the answer."""
 _ATTEMPTS = 3
 _STALE_EVERY = 0.2
+_HEARTBEAT_EVERY = 3.0
 
 
 class LoadFailed(Exception):
@@ -105,6 +106,10 @@ class Load:
     ) -> None:
         """Raises LoadFailed for impossible settings."""
         self.settings = settings
+        self.mix = dict(settings.mix)
+        """The shares of the kinds of requests, without those that the cluster doesn't allow."""
+        self.left_out: list[str] = []
+        """Says which kinds of requests the cluster doesn't allow, and why."""
         self.writes = 0
         self.requests: list[Request] = []
         self.events: list[Event] = []
@@ -124,8 +129,7 @@ class Load:
         self._note = note
         self._numbers = count(1)
         self._clients = count(1)
-        self._volumes = VolumePool(self.prefix, settings.volumes)
-        self._kinds, self._weights = list(settings.mix), list(settings.mix.values())
+        self._errands = Errands(self.prefix, settings.volumes, self.mix)
         self._absent: dict[str, tuple[float, bool]] = {}
         self._recent: dict[str, deque[tuple[float, Outcome]]] = {name: deque() for name in self._servers}
         self._last = {True: 0.0, False: 0.0}
@@ -135,7 +139,7 @@ class Load:
         self._stopping = asyncio.Event()
         if not self._servers or settings.clients < 1 or settings.volumes < 1 or settings.timeout <= 0:
             raise LoadFailed("a load needs at least one server, one client, one volume and a time-out")
-        if not any(weight > 0 for weight in self._weights) or min(self._weights) < 0:
+        if not any(weight > 0 for weight in self.mix.values()) or min(self.mix.values()) < 0:
             raise LoadFailed("the mix of a load needs one share above 0, and none below 0")
 
     @property
@@ -143,7 +147,7 @@ class Load:
         """The seconds between two requests of a client: the configured pause, or a longer one that keeps the load below
         WRITES_PER_SECOND.
         """
-        share = sum(self.settings.mix[kind] for kind in self._kinds if kind.writes) / sum(self._weights)
+        share = sum(weight for kind, weight in self.mix.items() if kind.writes) / sum(self.mix.values())
         rate = WRITES_PER_SECOND if self.writes < FIRST_WRITES else WRITES_PER_SECOND / 2
         return max(self.settings.pause, len(self._servers) * self.settings.clients * share / rate)
 
@@ -155,17 +159,34 @@ class Load:
         Raises LoadFailed if the servers don't allow that.
         """
         self._exchange = Exchange(self._access)
-        why = await prepare(self._exchange, list(self._servers.values()), seconds, self.settings.filling)
-        if why:
+        servers = list(self._servers.values())
+        if why := await prepare(self._exchange, servers, seconds, self.settings.filling):
             raise LoadFailed(f"the load can't start: {why}")
+        with_cas = [kind for kind, weight in self.mix.items() if weight and kind.with_cas]
+        if with_cas and (why := await why_no_cas(self._exchange, servers)):
+            self._go_without(with_cas, "cas, which needs all servers at a release after 0.6.0", why)
+        of_claims = [kind for kind, weight in self.mix.items() if weight and kind.of_claims]
+        if of_claims and (why := await prepare_claims(self._exchange, servers, seconds)):
+            self._go_without(of_claims, "claims", why)
         self._last = dict.fromkeys(self._last, self._now())
         for server in self._servers.values():
             self._begin(server)
+
+    def _go_without(self, kinds: Iterable[Kind], what: str, why: str) -> None:
+        for kind in kinds:
+            del self.mix[kind]
+        if not any(self.mix.values()):
+            raise LoadFailed(f"the load can't start: its mix has nothing but {what}: {why}")
+        self.left_out.append(f"the load goes without {what}: {why}")
+        self._note(Event(self._now(), "note", self.left_out[-1]))
 
     def _begin(self, server: TargetServer) -> None:
         assert self._exchange is not None
         watch = self._leaders.follow(server, self._exchange, self._stopping)
         self._tasks.append(asyncio.create_task(watch, name=f"watch {server.name}"))
+        if self.mix.get(Kind.CLAIM):
+            heartbeats = self._keep_node_up(server, self._exchange)
+            self._tasks.append(asyncio.create_task(heartbeats, name=f"heartbeats to {server.name}"))
         for _ in range(self.settings.clients):
             number = next(self._clients)
             client = self._client(server, number, Random(f"{self._seed} {number}"))
@@ -277,12 +298,12 @@ class Load:
 
     async def _client(self, server: TargetServer, client: int, random: Random) -> None:
         while not self._stopping.is_set():
-            (kind,) = random.choices(self._kinds, self._weights)
-            volume = self._volumes.draw(random)
+            (kind,) = random.choices(list(self.mix), list(self.mix.values()))
+            errand = self._errands.draw(kind, random)
             if kind.writes:
-                await self._write(server, client, kind, volume, random)
+                await self._write(server, client, errand, random)
             else:
-                await self._send(server, client, kind, volume)
+                await self._send(server, client, errand)
             await rest(self.pause * (0.5 + random.random()), self._stopping)
 
     async def _stale_reader(self, server: TargetServer, client: int, random: Random) -> None:
@@ -292,68 +313,61 @@ class Load:
         reads must be checked.
         """
         while not self._stopping.is_set():
-            await self._send(server, client, Kind.READ_STALE, self._volumes.draw(random))
+            await self._send(server, client, self._errands.draw(Kind.READ_STALE, random))
             await rest(_STALE_EVERY, self._stopping)
 
-    async def _write(self, server: TargetServer, client: int, kind: Kind, volume: str, random: Random) -> None:
-        """Write until the outcome is known or the attempts are used up.
+    async def _keep_node_up(self, server: TargetServer, exchange: Exchange) -> None:
+        """Send the heartbeats of the drill's node, because the allocations of a node that is down can claim nothing.
 
-        Retries go to other servers, under the same key.
+        Each server gets them, so it doesn't matter if a broken server doesn't answer.
         """
-        request = first = await self._send(server, client, kind, volume)
+        while not self._stopping.is_set():
+            await exchange.ask("PUT", server.url, f"/v1/node/{NODE}/heartbeat", within=_HEARTBEAT_EVERY)
+            await rest(_HEARTBEAT_EVERY, self._stopping)
+
+    async def _write(self, server: TargetServer, client: int, errand: Errand, random: Random) -> None:
+        """Write until the outcome is known or the attempts are used up, and then send the late copies that are due.
+
+        Retries and copies go to other servers, under the key of their first request.
+        """
+        request = first = await self._send(server, client, errand)
+        errand = replace(errand, first=first.number)
         for _ in range(_ATTEMPTS - 1):
             if request.outcome is not Outcome.UNKNOWN or self._stopping.is_set():
                 break
-            request = await self._send(self._other(server, random), client, kind, volume, first.number)
-        if request.outcome is Outcome.DONE and random.random() < REPEATED:
-            await self._send(self._other(server, random), client, kind, volume, first.number)
+            request = await self._send(self._other(server, random), client, errand)
+        if request.outcome is Outcome.DONE:
+            for copy in self._errands.copies_after(errand, self._now(), random):
+                await self._send(self._other(server, random), client, copy)
 
     def _other(self, server: TargetServer, random: Random) -> TargetServer:
         """Choose another server that should answer, or `server` itself if there is none."""
         others = [target for name, target in self._servers.items() if name not in self._absent and name != server.name]
         return random.choice(others) if others else server
 
-    async def _send(
-        self, server: TargetServer, client: int, kind: Kind, volume: str, repeats: int | None = None
-    ) -> Request:
-        number = next(self._numbers)
-        first = repeats if repeats is not None else number
-        parameters = {"namespace": NAMESPACE}
-        value: str | None = None
-        key, method, body = "", "GET", None
-        if kind.writes:
-            self.writes += 1
-            key, method = f"{self.prefix}-{first}", "DELETE"
-        if kind is Kind.REGISTER:
-            value, method = f"v{first}", "PUT"
-            body = volume_body(volume, value)
-        elif kind is Kind.READ_STALE:
-            parameters["stale"] = "true"
-        elif kind is Kind.READ_CONSISTENT:
-            parameters["consistent"] = "true"
+    async def _send(self, server: TargetServer, client: int, errand: Errand) -> Request:
+        kind, number = errand.kind, next(self._numbers)
+        first = errand.first if errand.first is not None else number
+        value = f"v{first}" if kind in (Kind.REGISTER, Kind.REGISTER_CAS) else None
+        allocation = errand.allocation
+        method, path, parameters, body = errand.as_http(value)
+        self.writes += kind.writes and errand.first is None
+        key = f"{self.prefix}-{first}" if kind.writes else ""
         assert self._exchange is not None
         start = self._now()
         answer = await self._exchange.ask(
-            method,
-            server.url,
-            f"/v1/volume/csi/{volume}",
-            parameters,
-            body,
-            key=key,
-            within=self.settings.timeout,
+            method, server.url, path, parameters, body, key=key, within=self.settings.timeout
         )
         end = self._now()
-        outcome, error = outcome_of(kind, answer), ""
-        if outcome is not Outcome.DONE:
-            error = answer.text[:200]
-        elif not kind.writes and answer.status == 200:
-            value = value_of(answer)
+        outcome = outcome_of(kind, answer)
+        if not kind.writes and answer.status == 200:
+            value, allocation = value_of(answer), holder_of(answer)
         request = Request(
             number=number,
             client=client,
             node=server.name,
             kind=kind,
-            volume=volume,
+            volume=errand.volume,
             start=start,
             end=end,
             outcome=outcome,
@@ -361,12 +375,16 @@ class Load:
             value=value,
             index=answer.index,
             staleness=answer.staleness if kind is Kind.READ_STALE else None,
-            error=error,
-            repeats=repeats,
+            error="" if outcome is Outcome.DONE else answer.text[:200],
+            repeats=errand.first,
+            allocation=allocation,
+            expects=errand.expects.value,
+            reason=answer.reason if outcome is Outcome.REFUSED else "",
         )
         self.requests.append(request)
-        self._recent[server.name].append((end, outcome))
+        self._recent[server.name].append((end, Outcome.DONE if request.declined else outcome))
         if outcome is Outcome.DONE:
             self._last[kind.writes] = end
+            self._errands.learn(request)
         self._note(request)
         return request

@@ -15,6 +15,8 @@ from typing import Any
 
 import msgspec
 
+from volstore.protocol.refusals import TAKEN
+
 
 class Outcome(StrEnum):
     """The outcome of a request.
@@ -29,17 +31,33 @@ class Outcome(StrEnum):
 
 
 class Kind(StrEnum):
-    """The kind of a request. REGISTER and DEREGISTER are writes, and the reads differ in their consistency mode."""
+    """The kind of a request. The reads differ in their consistency mode, and all other kinds are writes."""
 
     REGISTER = "register"
     DEREGISTER = "deregister"
     READ_DEFAULT = "read default"
     READ_CONSISTENT = "read consistent"
     READ_STALE = "read stale"
+    REGISTER_CAS = "register cas"
+    DEREGISTER_CAS = "deregister cas"
+    CLAIM = "claim"
+    RELEASE = "release"
 
     @property
     def writes(self) -> bool:
-        return self in (Kind.REGISTER, Kind.DEREGISTER)
+        return self not in (Kind.READ_DEFAULT, Kind.READ_CONSISTENT, Kind.READ_STALE)
+
+    @property
+    def linearizable_read(self) -> bool:
+        return self in (Kind.READ_DEFAULT, Kind.READ_CONSISTENT)
+
+    @property
+    def with_cas(self) -> bool:
+        return self in (Kind.REGISTER_CAS, Kind.DEREGISTER_CAS)
+
+    @property
+    def of_claims(self) -> bool:
+        return self in (Kind.CLAIM, Kind.RELEASE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +86,22 @@ class Request:
     error: str = ""
     repeats: int | None = None
     """For a repeated write, the number of its first request. Both requests have the same Idempotency-Key."""
+    allocation: str | None = None
+    """The allocation that claims or releases the volume, or the one that holds it in a read."""
+    expects: str | None = None
+    """With `cas`, the value whose ModifyIndex was sent. None stands for `cas=0`."""
+    reason: str = ""
+    """The code of a refusal."""
+
+    @property
+    def declined(self) -> bool:
+        """Whether the volume's state ruled the write out. That is a valid answer, which the load provokes on purpose,
+        and the check of linearizability judges whether it was right."""
+        if self.outcome is not Outcome.REFUSED or not self.kind.writes or self.kind is Kind.REGISTER:
+            return False
+        if self.status == 404:
+            return self.kind is not Kind.REGISTER_CAS
+        return self.status == 409 and (self.reason == TAKEN or not self.kind.of_claims)
 
 
 @dataclass(frozen=True, slots=True)

@@ -124,7 +124,7 @@ def conclude(
     faults = [event for event in events if event.what == "fault"]
     assert load.ended is not None
     found = outages(load.requests, faults, load.absences, load.ended)
-    checks = judge(load.requests, finals, found, scenario.objective, load.absences)
+    checks = judge(load.requests, finals, found, scenario.objective, load.absences, load.left_out)
     return Result(
         scenario=scenario.name,
         about=scenario.about,
@@ -135,7 +135,7 @@ def conclude(
         nodes=list(servers),
         configuration={
             "objective": asdict(scenario.objective),
-            "load": asdict(scenario.load) | {"mix": {kind.value: n for kind, n in scenario.load.mix.items()}},
+            "load": asdict(scenario.load) | {"mix": {kind.value: n for kind, n in load.mix.items()}},
             "settings of the nodes": dict(scenario.settings) or "none from the scenario",
             "machine of the drill": f"{os.cpu_count()} cores, load average {os.getloadavg()[0]:.1f} at the end",
         },

@@ -41,11 +41,15 @@ class LoadSettings:
     filling: int = 0
     mix: Mapping[Kind, float] = field(
         default_factory=lambda: {
-            Kind.REGISTER: 4,
-            Kind.DEREGISTER: 1,
-            Kind.READ_DEFAULT: 3,
-            Kind.READ_CONSISTENT: 1,
-            Kind.READ_STALE: 1,
+            Kind.REGISTER: 6,
+            Kind.DEREGISTER: 2,
+            Kind.READ_DEFAULT: 9,
+            Kind.READ_CONSISTENT: 3,
+            Kind.READ_STALE: 3,
+            Kind.REGISTER_CAS: 2,
+            Kind.DEREGISTER_CAS: 1,
+            Kind.CLAIM: 2,
+            Kind.RELEASE: 3,
         }
     )
     timeout: float = 5.0

@@ -16,6 +16,9 @@ from volstore.drill.targets.target import TargetServer
 NAMESPACE = "volstore-drill"
 PLUGIN = "volstore-drill"
 NODE = "d0011d00-0000-4000-8000-000000000001"
+ALLOCATIONS = {"A": "d0011d0a-0000-4000-8000-000000000001", "B": "d0011d0b-0000-4000-8000-000000000001"}
+"""The allocations that claim volumes, by their names in histories. They belong to different jobs, so that the claim of
+one keeps the other out. Their node has no node agent, so nothing is mounted."""
 OPERATIONS = 60
 """After this many operations a volume is replaced by a new one, because the time to check a history grows faster than
 its length.
@@ -23,6 +26,7 @@ its length.
 _VALUE = "value"
 _TIMEOUT = 5.0
 _TRY_EVERY = 0.1
+_PROBE_SECONDS = 3.0
 _AT_ONCE = 16
 _IN_ONE_BODY = 1000
 
@@ -74,6 +78,40 @@ def value_of(volume: Answer) -> str | None:
     return value if isinstance(value, str) else None
 
 
+def claim_body(allocation: str, mode: str) -> bytes:
+    return msgspec.json.encode({"AllocationID": ALLOCATIONS[allocation], "NodeID": NODE, "Mode": mode})
+
+
+def holder_of(volume: Answer) -> str | None:
+    """Return who holds the volume, from the answer to a read of it. Two holders are joined, and fit no history."""
+    claims = volume.json().get("WriteAllocs") or ()
+    return " and ".join(name for name, id in ALLOCATIONS.items() if id in claims) or None
+
+
+async def prepare_claims(exchange: Exchange, servers: Sequence[TargetServer], seconds: float) -> str:
+    """Report the allocations. Returns "", or the reason why that failed."""
+    for name, id in ALLOCATIONS.items():
+        job = {"Namespace": NAMESPACE, "JobID": f"drill-{name}", "NodeID": NODE}
+        path = f"/v1/allocation/{id}?namespace={NAMESPACE}"
+        body = job | {"ClientStatus": "running", "DesiredStatus": "run"}
+        if (answer := await _retry(exchange, servers, "PUT", path, seconds, body)).status != 200:
+            return f"PUT {path} was answered {_said(answer)}"
+    return ""
+
+
+async def why_no_cas(exchange: Exchange, servers: Sequence[TargetServer]) -> str:
+    """Return why the load can't use `cas`, or "" if every server refuses a register with an index that can't be right.
+
+    An older release refuses the parameter or ignores it, and so does a cluster in the middle of an upgrade.
+    """
+    path = f"/v1/volume/csi/cas-probe?namespace={NAMESPACE}&cas=1"
+    for server in servers:
+        answer = await _retry(exchange, [server], "PUT", path, _PROBE_SECONDS, {"Volumes": [_volume("cas-probe", "")]})
+        if answer.status != 409:
+            return f"{server.name} ignores it" if answer.status == 200 else f"{server.name} answered {_said(answer)}"
+    return ""
+
+
 async def prepare(exchange: Exchange, servers: Sequence[TargetServer], seconds: float, filling: int = 0) -> str:
     """Create the drill's namespace, its plugin and `filling` unused volumes, through any server. Each request is
     retried for `seconds`.
@@ -95,13 +133,16 @@ async def prepare(exchange: Exchange, servers: Sequence[TargetServer], seconds: 
 
 
 async def remove_volumes(exchange: Exchange, servers: Sequence[TargetServer], seconds: float) -> str:
-    """Remove all volumes of drills, the namespace and the plugin. Returns "", or what is left and why.
+    """Remove all volumes of drills, their allocations, namespace and plugin. Returns "", or what is left and why.
 
     This also removes what a killed drill left behind. A write that the load gave up may still arrive, for example from
     a server that was paused. The cluster deletes only an empty namespace, and refuses such writes afterwards. So the
     removal is repeated until the namespace is gone.
     """
     loop, end = asyncio.get_running_loop(), math.inf
+    # An allocation's claims end with it, and a claim that arrives later is refused.
+    paths = [f"/v1/allocation/{id}?namespace={NAMESPACE}" for id in ALLOCATIONS.values()]
+    ended = [await _retry(exchange, servers, "DELETE", path, seconds) for path in paths]
     while True:
         listed = await _retry(exchange, servers, "GET", f"/v1/volumes?type=csi&namespace={NAMESPACE}", seconds)
         if listed.status != 200:
@@ -114,7 +155,7 @@ async def remove_volumes(exchange: Exchange, servers: Sequence[TargetServer], se
             break
         await asyncio.sleep(_TRY_EVERY)
     removed.append(await _retry(exchange, servers, "DELETE", f"/v1/node/{NODE}", seconds))
-    failed = [answer for answer in removed if answer.status not in (200, 404)]
+    failed = [answer for answer in (*ended, *removed) if answer.status not in (200, 404)]
     return f"{len(failed)} things in namespace {NAMESPACE}: {_said(failed[0])}" if failed else ""
 
 

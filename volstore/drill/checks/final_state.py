@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from volstore.drill.exchange import Answer, Exchange
 from volstore.drill.targets.target import Access, TargetServer
-from volstore.drill.volumes import NAMESPACE, value_of
+from volstore.drill.volumes import NAMESPACE, holder_of, value_of
 
 _EVERY = 0.1
 _WITHIN = 2.0
@@ -21,10 +21,11 @@ _TRIES = 3
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """A volume as one server has it. `index` is the volume's ModifyIndex."""
+    """A volume as one server has it. `index` is the volume's ModifyIndex, and `allocation` holds its claim."""
 
     value: str
     index: int
+    allocation: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +38,14 @@ class Final:
     digest: str = ""
     volumes: Mapping[str, Held] = field(default_factory=dict)
     error: str = ""
+
+    def holds(self, volume: str) -> str:
+        """Say what the server has of `volume`, as a line of a history."""
+        held = self.volumes.get(volume)
+        if held is None:
+            return f"at the end {self.node} does not hold {volume}"
+        claim = f", held by {held.allocation}" if held.allocation else ""
+        return f"at the end {self.node} holds {volume}: {held.value}, ModifyIndex {held.index}{claim}"
 
 
 async def read_finals(
@@ -106,5 +115,5 @@ async def _final(exchange: Exchange, server: TargetServer, said: Answer, prefix:
     for volume, found in await asyncio.gather(*(read(volume["ID"]) for volume in answer.json())):
         if found.status != 200:
             return Final(server.name, error=f"the request for {volume} was answered: {found.status or ''} {found.text}")
-        volumes[volume] = Held(value_of(found) or "", found.json()["ModifyIndex"])
+        volumes[volume] = Held(value_of(found) or "", found.json()["ModifyIndex"], holder_of(found))
     return Final(server.name, own["fsm_index"], own["digest"], volumes)

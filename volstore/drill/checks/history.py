@@ -11,12 +11,13 @@ from volstore.drill.record import Absence, Kind, Outcome, Request
 
 
 class Effect(StrEnum):
-    """What is known about the effect of a write: it was done, it found no volume to deregister, it had no effect, or
-    nobody knows.
+    """What is known about the effect of a write: it was done, it found no volume, it conflicted with a claim or with a
+    newer value, it had no effect for another reason, or nobody knows.
     """
 
     DONE = "done"
     NOTHING_THERE = "nothing there"
+    CONFLICT = "conflict"
     NONE = "none"
     UNKNOWN = "unknown"
 
@@ -44,12 +45,17 @@ class Write:
 
     @property
     def value(self) -> str | None:
-        """The value that is written, or None for a deregistration."""
+        """The value that is written, or None for any write but a registration."""
         return self.requests[0].value
 
     @property
     def start(self) -> float:
         return self.requests[0].start
+
+    @property
+    def answered(self) -> Request:
+        """The request that shows the outcome best: the first that was answered, or else the last."""
+        return next((request for request in self.requests if request.end == self.end), self.requests[-1])
 
 
 def writes(requests: Iterable[Request]) -> list[Write]:
@@ -65,21 +71,16 @@ def writes(requests: Iterable[Request]) -> list[Write]:
 def _write(requests: list[Request]) -> Write:
     done = [request for request in requests if request.outcome is Outcome.DONE]
     # All requests with this idempotency key have the same outcome, so the answer to any of them holds for the others.
-    absent = [request for request in requests if found_nothing(request)]
-    effect, known = Effect.NONE, done or absent
+    known = done or [request for request in requests if request.declined]
+    first = min(known, key=lambda request: request.end, default=None)
+    effect = Effect.NONE
     if done:
         effect = Effect.DONE
-    elif absent:
-        effect = Effect.NOTHING_THERE
+    elif first is not None:
+        effect = Effect.NOTHING_THERE if first.status == 404 else Effect.CONFLICT
     elif any(request.outcome is Outcome.UNKNOWN for request in requests):
         effect = Effect.UNKNOWN
-    first = min(known, key=lambda request: request.end, default=None)
     return Write(tuple(requests), effect, first.end if first else None, first.index if first else None)
-
-
-def found_nothing(request: Request) -> bool:
-    """Whether `request` is a deregistration that found no such volume, which is a valid outcome."""
-    return request.kind is Kind.DEREGISTER and request.status == 404 and request.outcome is Outcome.REFUSED
 
 
 def failed(requests: Iterable[Request], absences: Sequence[Absence]) -> list[Request]:
@@ -89,7 +90,7 @@ def failed(requests: Iterable[Request], absences: Sequence[Absence]) -> list[Req
         request
         for request in requests
         if request.outcome is not Outcome.DONE
-        and not found_nothing(request)
+        and not request.declined
         and not absent.overlaps(request.node, request.start, request.end)
     ]
 
@@ -116,6 +117,10 @@ _DID = {
     Kind.READ_DEFAULT: "reads",
     Kind.READ_CONSISTENT: "reads (consistent)",
     Kind.READ_STALE: "reads (stale)",
+    Kind.REGISTER_CAS: "registers",
+    Kind.DEREGISTER_CAS: "deregisters",
+    Kind.CLAIM: "claims",
+    Kind.RELEASE: "releases",
 }
 
 
@@ -125,12 +130,17 @@ def line(request: Request) -> str:
     Example: `3.476 s to 3.481 s client 2 at s1 registers drill-1 as v282: done, index 45`.
     """
     what = f"{_DID[request.kind]} {request.volume}"
-    if request.kind is Kind.REGISTER:
+    if request.kind in (Kind.REGISTER, Kind.REGISTER_CAS):
         what += f" as {request.value}"
+    if request.kind.with_cas:
+        what += f" if it is {request.expects or 'not there'}"
+    if request.kind.of_claims:
+        what += f" for {request.allocation}"
     if request.repeats is not None:
         what += f" (repeats request {request.repeats})"
     if request.outcome is Outcome.DONE:
         outcome = "done" if request.kind.writes else "not there" if request.value is None else request.value
+        outcome += f", held by {request.allocation}" if request.allocation and not request.kind.writes else ""
         outcome += f", index {request.index}" if request.index is not None else ""
         outcome += f", {request.staleness:.3f} s old at most" if request.staleness is not None else ""
     else:

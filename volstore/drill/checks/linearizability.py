@@ -146,12 +146,12 @@ def _next(operations: list[Operation], ends: list[float], place: _Place, step: S
 #
 # Removing an operation must never be the cause of a violation. So only these may be removed: reads; the end of the
 # history; its beginning, if the initial value then counts as unknown; and a write together with the reads that saw it,
-# if no deregistration depends on whether the volume existed.
+# if no deregistration or compare-and-set depends on what the volume had.
 
 
 T = TypeVar("T")
 
-_ANYTHING = "\0anything"
+ANYTHING = "\0anything"
 """The state of a register with an unknown value."""
 LIMIT = 100_000
 """A search is given up after this many steps, which take some seconds.
@@ -171,53 +171,56 @@ class Known(Generic[T]):
     source: T
 
 
-def explained(history: Sequence[Known[T]]) -> bool:
-    """Whether some order of the operations explains all answers about a volume that didn't exist at first.
-
-    Raises TooManyStates.
-    """
-    return linearizable([known.operation for known in history], _step, limit=LIMIT) is None
-
-
-def _step(state: Hashable, input: Any, output: Any, answered: bool) -> tuple[bool, Hashable]:
+def of_values(state: Hashable, input: Any, output: Any, answered: bool) -> tuple[bool, Hashable]:
+    """The model of a volume's value: a register whose state may also be ANYTHING."""
+    if state == ANYTHING and input[0] == "cas":
+        return True, state if output is False else input[2]
     if input[0] == "forget":
         return True, None
-    if state == _ANYTHING and input[0] == "read":
+    if state == ANYTHING and input[0] == "read":
         return True, output if answered else state
-    if state == _ANYTHING and input[0] == "delete":
+    if state == ANYTHING and input[0] == "delete":
         return True, None
     return register(state, input, output, answered)
 
 
-def shrink(history: Sequence[Known[T]]) -> list[T]:
+def explained(history: Sequence[Known[T]], model: Step = of_values) -> bool:
+    """Whether some order of the operations explains all answers about a volume that didn't exist at first.
+
+    Raises TooManyStates.
+    """
+    return linearizable([known.operation for known in history], model, limit=LIMIT) is None
+
+
+def shrink(history: Sequence[Known[T]], model: Step = of_values) -> list[T]:
     """Return the sources of a small part of `history` that still isn't linearizable, in the order of their starts."""
-    left = _cut_end(sorted(history, key=lambda known: known.operation.start))
-    left, free = _cut_beginning(left)
-    left = _loosen(left, free)
+    left = _cut_end(sorted(history, key=lambda known: known.operation.start), model)
+    left, free = _cut_beginning(left, model)
+    left = _loosen(left, model, free)
     smaller = True
     while smaller:
         smaller = False
         for known in left:
             rest = _without(left, known)
-            if rest is not None and rest != left and _broken(rest, free):
+            if rest is not None and rest != left and _broken(rest, model, free):
                 left, smaller = rest, True
                 break
     return [known.source for known in left]
 
 
-def _broken(history: Sequence[Known[T]], free: bool) -> bool:
+def _broken(history: Sequence[Known[T]], model: Step, free: bool) -> bool:
     """Whether `history` is certainly not linearizable.
 
     With `free` the volume may have had any value at the start. A search that takes too long finds no violation.
     """
     operations = [known.operation for known in history]
     try:
-        return linearizable(operations, _step, _ANYTHING if free else None, limit=LIMIT) is not None
+        return linearizable(operations, model, ANYTHING if free else None, limit=LIMIT) is not None
     except TooManyStates:
         return False
 
 
-def _cut_end(history: list[Known[T]]) -> list[Known[T]]:
+def _cut_end(history: list[Known[T]], model: Step) -> list[Known[T]]:
     """Cut the history after the first answer that no order explains.
 
     Operations in flight at that time count as unanswered.
@@ -231,15 +234,15 @@ def _cut_end(history: list[Known[T]]) -> list[Known[T]]:
     low, high = 0, len(ends) - 1
     while low < high:
         middle = (low + high) // 2
-        if _broken(until(ends[middle]), False):
+        if _broken(until(ends[middle]), model, False):
             high = middle
         else:
             low = middle + 1
     cut = until(ends[low])
-    return cut if _broken(cut, False) else list(history)
+    return cut if _broken(cut, model, False) else list(history)
 
 
-def _cut_beginning(history: list[Known[T]]) -> tuple[list[Known[T]], bool]:
+def _cut_beginning(history: list[Known[T]], model: Step) -> tuple[list[Known[T]], bool]:
     """Remove the early operations, if no value that they could have left explains the rest. Return the rest, and
     whether anything was removed.
 
@@ -255,7 +258,7 @@ def _cut_beginning(history: list[Known[T]]) -> tuple[list[Known[T]], bool]:
     low, high = 0, len(ends) - 1
     while low <= high:
         middle = (low + high) // 2
-        if _broken(rest := since(ends[middle]), True):
+        if _broken(rest := since(ends[middle]), model, True):
             best, low = rest, middle + 1
         else:
             high = middle - 1
@@ -274,14 +277,14 @@ def _unanswered_unless(history: Iterable[Known[T]], stays: Callable[[Operation],
     ]
 
 
-def _loosen(history: list[Known[T]], free: bool) -> list[Known[T]]:
+def _loosen(history: list[Known[T]], model: Step, free: bool) -> list[Known[T]]:
     """Ignore the output of each deregistration, if the history is not linearizable even without that output."""
     left = list(history)
     for place, known in enumerate(left):
         if known.operation.input == ("delete",) and known.operation.output is not False:
             looser = replace(known, operation=replace(known.operation, input=("forget",), output=None))
             changed = [*left[:place], looser, *left[place + 1 :]]
-            if _broken(changed, free):
+            if _broken(changed, model, free):
                 left = changed
     return left
 
@@ -291,8 +294,10 @@ def _without(history: list[Known[T]], known: Known[T]) -> list[Known[T]] | None:
     be removed.
     """
     input = known.operation.input
-    if input[0] == "read" or (input[0] == "delete" and known.operation.output is False):
+    if input[0] == "read" or (input[0] in ("delete", "cas") and known.operation.output is False):
         return [other for other in history if other is not known]
+    if any(other.operation.input[0] == "cas" for other in history):
+        return None
     if input[0] == "write":
         if any(other.operation.input[0] == "delete" and other.operation.output is not False for other in history):
             return None

@@ -10,7 +10,7 @@ from volstore.drill.record import Absence, Event, Kind, Outage, Outcome, Request
 
 READS = frozenset({Kind.READ_DEFAULT, Kind.READ_CONSISTENT})
 """Stale reads don't count, because an isolated server answers them too."""
-WRITES = frozenset({Kind.REGISTER, Kind.DEREGISTER})
+WRITES = frozenset(kind for kind in Kind if kind.writes)
 
 
 def outages(

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from heapq import heappop, heappush
 
+from volstore.drill.checks import claims
 from volstore.drill.checks.final_state import Final, Held
 from volstore.drill.checks.history import Effect, Write, failed, line, lines, writes
-from volstore.drill.checks.linearizability import Known, Operation, TooManyStates, explained, shrink
+from volstore.drill.checks.linearizability import Known, Operation, Step, TooManyStates, explained, of_values, shrink
 from volstore.drill.record import Absence, Check, Kind, Outage, Outcome, Request
 from volstore.drill.scenario import Objective
 
@@ -22,14 +23,13 @@ STALE_SLACK = 4.0
 A server counts the age from the arrival of the leader's last message. That message may have been in flight for as long
 as a connection may be silent, and its sender may have been a leader that didn't know yet that it was deposed.
 """
-_LINEARIZABLE = (Kind.READ_DEFAULT, Kind.READ_CONSISTENT)
 
 
 @dataclass(frozen=True, slots=True)
 class _Seen:
     """An observation that the state was at `index` at some time between `start` and `end`.
 
-    `moved` says that the request is the write with that index.
+    `moved` says that the request is the write with that index. A claim or a release may have found nothing to change.
     """
 
     start: float
@@ -41,14 +41,14 @@ class _Seen:
 
 def _seen(asked: Sequence[Write], requests: Iterable[Request]) -> list[_Seen]:
     found = [
-        _Seen(write.start, write.end, write.index, True, write.requests[0])
+        _Seen(write.start, write.end, write.index, not write.kind.of_claims, write.requests[0])
         for write in asked
         if write.effect is Effect.DONE and write.end is not None and write.index is not None
     ]
     found += [
         _Seen(request.start, request.end, request.index, False, request)
         for request in requests
-        if request.kind in _LINEARIZABLE and request.outcome is Outcome.DONE and request.index is not None
+        if request.kind.linearizable_read and request.outcome is Outcome.DONE and request.index is not None
     ]
     return sorted(found, key=lambda sighting: sighting.start)
 
@@ -162,6 +162,7 @@ def kept(asked: Sequence[Write], finals: Sequence[Final]) -> Check:
     no answer.
     """
     name = "No acknowledged write is lost"
+    asked = [write for write in asked if not write.kind.of_claims]
     acknowledged = sum(write.effect is Effect.DONE for write in asked)
     lost: list[tuple[Write, str]] = []
     volumes = _by_volume(asked)
@@ -172,10 +173,10 @@ def kept(asked: Sequence[Write], finals: Sequence[Final]) -> Check:
             last = max((w for w in of_volume if w.effect is Effect.DONE), key=_index, default=None)
             held = server.volumes.get(volume)
             if last is not None and not _explains(last, of_volume, held):
-                lost.append((last, _holds(server, volume)))
+                lost.append((last, server.holds(volume)))
     if not lost:
         return Check(name, True, f"{acknowledged} acknowledged writes looked for on {len(finals)} servers")
-    shown = [text for write, held in lost[: _SHOWN // 2] for text in (line(_answered(write)), held)]
+    shown = [text for write, held in lost[: _SHOWN // 2] for text in (line(write.answered), held)]
     detail = (
         f"{len({write.volume for write, _ in lost})} of {len(volumes)} volumes are not as acknowledged writes left them"
     )
@@ -210,17 +211,18 @@ def _strange(
     asked: Sequence[Write], requests: Sequence[Request], finals: Sequence[Final]
 ) -> Iterator[tuple[str, list[str]]]:
     at: dict[int, Write] = {}
+    claimed = claims.with_claims(asked)
     for write in asked:
         done = [request for request in write.requests if request.outcome is Outcome.DONE]
-        if len({request.index for request in done}) > 1:
+        if len({request.index for request in done}) > 1 and not write.kind.of_claims:
             yield "a repeat under the same Idempotency-Key was carried out as another write", lines(done)
         again = [r for r in write.requests if r.status in _CLASHES and done and r.start >= done[0].end]
         if again:
-            yield "a repeat of an acknowledged write was executed again", lines([done[0], again[0]])
-        if write.effect is Effect.DONE and write.index is not None:
+            yield "a repeat of an acknowledged write was executed again, or refused", lines([done[0], again[0]])
+        if write.effect is Effect.DONE and write.index is not None and not write.kind.of_claims:
             if write.index in at:
                 other = at[write.index]
-                yield f"two writes were answered index {write.index}", lines([_answered(other), _answered(write)])
+                yield f"two writes were answered index {write.index}", lines([other.answered, write.answered])
             at[write.index] = write
     writers = {write.value: write for write in asked if write.value is not None}
     for request in requests:
@@ -232,12 +234,14 @@ def _strange(
         for volume, held in server.volumes.items():
             writer = writers.get(held.value)
             detail = _impossible(held.value, volume, writers)
-            if not detail and writer is not None and writer.effect is Effect.DONE and held.index != writer.index:
+            # A claim raises the volume's ModifyIndex too.
+            is_last = writer is not None and writer.effect is Effect.DONE and volume not in claimed
+            if not detail and writer is not None and is_last and held.index != writer.index:
                 detail = (
                     f"the write of {held.value} was answered index {writer.index}, and took effect at {held.index} too"
                 )
             if detail:
-                yield detail, [*lines(_requests_of(writer)), _holds(server, volume)]
+                yield detail, [*lines(_requests_of(writer)), server.holds(volume)]
 
 
 def _impossible(value: str, volume: str, writers: dict[str, Write]) -> str:
@@ -245,22 +249,33 @@ def _impossible(value: str, volume: str, writers: dict[str, Write]) -> str:
     writer = writers.get(value)
     if writer is None or writer.volume != volume:
         return f"{volume} shows {value}, which nobody wrote there"
-    return f"{volume} shows {value}, whose write was refused" if writer.effect is Effect.NONE else ""
+    was_refused = writer.effect in (Effect.NONE, Effect.CONFLICT)
+    return f"{volume} shows {value}, whose write was refused" if was_refused else ""
 
 
 def linearizable(asked: Sequence[Write], requests: Sequence[Request], finals: Sequence[Final]) -> Check:
     """Check that, for each volume, some order of its operations fits their times and explains every answer."""
-    name = "Every volume's history is linearizable"
-    histories = operations_by_volume(asked, requests, finals)
+    return _in_some_order(
+        "Every volume's history is linearizable", operations_by_volume(asked, requests, finals), of_values
+    )
+
+
+def exclusive(asked: Sequence[Write], requests: Sequence[Request], finals: Sequence[Final]) -> Check:
+    """Check the same for the volumes with claims, with a model that knows who holds them."""
+    name = "A claim keeps others out until its own release"
+    return _in_some_order(name, claims.histories(asked, requests, finals), claims.claimable)
+
+
+def _in_some_order(name: str, histories: Mapping[str, list[Known[str]]], model: Step) -> Check:
     undecided = []
     for volume, history in histories.items():
         try:
-            if explained(history):
+            if explained(history, model):
                 continue
         except TooManyStates as error:
             undecided.append(f"{volume}: {error}")
             continue
-        rest = shrink(history)
+        rest = shrink(history, model)
         detail = f"no order explains the answers about {volume}; {len(rest)} of its {len(history)} operations show it"
         return Check(name, False, detail, rest)
     if undecided:
@@ -278,10 +293,10 @@ def operations_by_volume(
     for write in asked:
         operation = _operation(write)
         if operation is not None:
-            found[write.volume].append(Known(operation, line(_answered(write))))
+            found[write.volume].append(Known(operation, line(write.answered)))
     for request in requests:
         end = max(end, request.end)
-        if request.kind in (Kind.READ_DEFAULT, Kind.READ_CONSISTENT) and request.outcome is Outcome.DONE:
+        if request.kind.linearizable_read and request.outcome is Outcome.DONE:
             operation = Operation(request.start, request.end, ("read",), request.value)
             found[request.volume].append(Known(operation, line(request)))
     for server in finals:
@@ -289,16 +304,22 @@ def operations_by_volume(
             if not server.error:
                 held = server.volumes.get(volume)
                 operation = Operation(end + 1, end + 2, ("read",), held.value if held else None)
-                history.append(Known(operation, _holds(server, volume)))
+                history.append(Known(operation, server.holds(volume)))
     return found
 
 
 def _operation(write: Write) -> Operation | None:
-    if write.effect is Effect.NONE:
+    """Return what the write does to the volume's value, or None if it says nothing about the value."""
+    if write.effect is Effect.NONE or write.kind.of_claims:
         return None
     if write.kind is Kind.REGISTER:
         return Operation(write.start, write.end, ("write", write.value), True if write.end is not None else None)
     output = None if write.end is None else write.effect is Effect.DONE
+    if write.kind.with_cas:
+        # Each value is written once, so a ModifyIndex stands for its value.
+        return Operation(write.start, write.end, ("cas", write.requests[0].expects, write.value), output)
+    if write.effect is Effect.CONFLICT:
+        return None
     return Operation(write.start, write.end, ("delete",), output)
 
 
@@ -313,19 +334,8 @@ def _index(write: Write) -> int:
     return write.index if write.index is not None else 0
 
 
-def _answered(write: Write) -> Request:
-    """Return the request that shows a write's outcome best: the first that was answered, or else the last."""
-    return next((request for request in write.requests if request.end == write.end), write.requests[-1])
-
-
 def _requests_of(write: Write | None) -> Sequence[Request]:
     return write.requests if write is not None else ()
-
-
-def _holds(server: Final, volume: str) -> str:
-    held = server.volumes.get(volume)
-    what = f"holds {volume}: {held.value}, ModifyIndex {held.index}" if held else f"does not hold {volume}"
-    return f"at the end {server.node} {what}"
 
 
 # The verdict, which combines all checks.
@@ -341,18 +351,21 @@ def judge(
     outages: Sequence[Outage],
     objective: Objective,
     absences: Sequence[Absence],
+    left_out: Sequence[str] = (),
 ) -> list[Check]:
     """Return one check for each promise, then one for each objective.
 
     `requests` are all requests of a drill whose load has ended. `finals` has the final state of every server, and
-    `absences` the times in which the drill had broken a server on purpose.
+    `absences` the times in which the drill had broken a server on purpose. `left_out` says what the load went
+    without.
     """
     asked = writes(requests)
     return [
-        _something_done(requests),
+        _something_done(requests, left_out),
         kept(asked, finals),
         once(asked, requests, finals),
         linearizable(asked, requests, finals),
+        *([exclusive(asked, requests, finals)] if claims.with_claims(asked) else []),
         in_order(asked, requests),
         as_fresh_as_claimed(asked, requests, absences),
         _same_state(finals),
@@ -362,12 +375,13 @@ def judge(
     ]
 
 
-def _something_done(requests: Sequence[Request]) -> Check:
+def _something_done(requests: Sequence[Request], left_out: Sequence[str]) -> Check:
     """Check that writes and reads were done: a drill without load proves nothing."""
     done = [request.kind for request in requests if request.outcome is Outcome.DONE]
-    counts = ", ".join(f"{done.count(kind)} {kind.value}" for kind in Kind)
-    passed = Kind.REGISTER in done and any(not kind.writes for kind in done)
+    counts = ", ".join(f"{done.count(kind)} {kind.value}" for kind in Kind if kind in done)
+    passed = (Kind.REGISTER in done or Kind.REGISTER_CAS in done) and any(not kind.writes for kind in done)
     why = "" if passed else "; without successful writes and reads nothing is proven"
+    why += "".join(f"; {text}" for text in left_out)
     return Check("There was a load", passed, f"{len(done)} of {len(requests)} requests done: {counts}{why}")
 
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
-from volstore.drill.checks.history import Absent, found_nothing
+from volstore.drill.checks.history import Absent
 from volstore.drill.record import Check, Event, Kind, Outage, Outcome, Request, Result
 
 SCHEMA = "volstore.drill/1"
@@ -348,8 +348,11 @@ def why_refused(result: Result) -> str:
     absent = Absent(result.absences)
 
     def reason(request: Request) -> str:
-        if found_nothing(request):
-            return "tried to deregister a volume that wasn't registered, as the load does on purpose"
+        if request.declined and request.status == 409:
+            return "met another client's claim or newer value, as the load does on purpose"
+        if request.declined:
+            verb = "claim or release" if request.kind.of_claims else "deregister"
+            return f"tried to {verb} a volume that wasn't registered, as the load does on purpose"
         if absent.overlaps(request.node, request.start, request.end):
             return "went to a server that the drill had broken, because the clients keep trying every server"
         answer = "no connection to" if request.status is None else f"status {request.status} from"

@@ -1,0 +1,89 @@
+"""The model of a volume with claims, and the check of the histories of such volumes. It does no I/O.
+
+The state is None for a volume that isn't registered, and otherwise the volume's value and the allocation that holds it.
+The drill's allocations belong to different jobs, so only one of them may hold a volume at a time.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Hashable, Sequence
+from typing import Any
+
+from volstore.drill.checks.final_state import Final
+from volstore.drill.checks.history import Effect, Write, line
+from volstore.drill.checks.linearizability import ANYTHING, Known, Operation
+from volstore.drill.record import Kind, Outcome, Request
+
+_OK, _MISSING, _IN_USE = 200, 404, 409
+
+
+def claimable(state: Hashable, input: Any, output: Any, answered: bool) -> tuple[bool, Hashable]:
+    """The model. The input ("read",) has the state as its output. The output of these inputs is the HTTP status:
+
+    - ("register", value) and ("deregister",)
+    - ("claim", allocation) and ("release", allocation). To release a claim that doesn't exist succeeds.
+
+    ("copy",) is the late copy of a write.
+    """
+    if input[0] == "copy":
+        return True, state
+    if input[0] == "read":
+        return state in (ANYTHING, output), output
+    if state == ANYTHING:
+        return True, None if answered and (output == _MISSING or (input, output) == (("deregister",), _OK)) else state
+    status, after = _outcome(state, *input)
+    return not answered or output == status, after
+
+
+def _outcome(state: Any, what: str, given: str | None = None) -> tuple[int, Hashable]:
+    value, holder = state or (None, None)
+    if what == "register":
+        return _OK, (given, holder)
+    if state is None:
+        return _MISSING, None
+    if what == "deregister":
+        return (_IN_USE, state) if holder else (_OK, None)
+    if what == "claim":
+        return (_OK, (value, given)) if holder in (None, given) else (_IN_USE, state)
+    return _OK, (value, None) if holder == given else state
+
+
+def with_claims(asked: Sequence[Write]) -> set[str]:
+    """The volumes that somebody tried to claim or release, or that a server called claimed."""
+    return {
+        write.volume
+        for write in asked
+        if write.kind.of_claims or (write.kind is Kind.DEREGISTER and write.effect is Effect.CONFLICT)
+    }
+
+
+def histories(
+    asked: Sequence[Write], requests: Sequence[Request], finals: Sequence[Final]
+) -> dict[str, list[Known[str]]]:
+    """Return the history of each volume with claims. The final state of each server counts as a read at the end.
+
+    A write lasts until its first answer. So a late copy that changes anything leaves the history without an order.
+    """
+    volumes = with_claims(asked)
+    found: dict[str, list[Known[str]]] = defaultdict(list)
+    for write in asked:
+        if write.volume in volumes and write.effect is not Effect.NONE:
+            given = write.requests[0].allocation if write.kind.of_claims else write.value
+            input = (write.kind.value,) if given is None else (write.kind.value, given)
+            operation = Operation(write.start, write.end, input, write.answered.status)
+            found[write.volume].append(Known(operation, line(write.answered)))
+            # A copy must change nothing. It is in the history only so that a reader sees it.
+            copies = (r for r in write.requests if write.end is not None and r.start > write.end)
+            found[write.volume] += [Known(Operation(r.start, r.end, ("copy",)), line(r)) for r in copies]
+    for request in requests:
+        if request.volume in volumes and request.kind.linearizable_read and request.outcome is Outcome.DONE:
+            state = None if request.value is None else (request.value, request.allocation)
+            found[request.volume].append(Known(Operation(request.start, request.end, ("read",), state), line(request)))
+    end = max((request.end for request in requests), default=0.0)
+    for server in (server for server in finals if not server.error):
+        for volume, history in found.items():
+            held = server.volumes.get(volume)
+            state = (held.value, held.allocation) if held else None
+            history.append(Known(Operation(end + 1, end + 2, ("read",), state), server.holds(volume)))
+    return found
