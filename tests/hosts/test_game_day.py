@@ -7,7 +7,7 @@ import shlex
 import sys
 from pathlib import Path
 
-from tests.drill.test_guide import example, section
+from tests.drill.test_guide import section
 from tests.hosts.helpers import typed
 from volstore.drill.timeouts import INSTALLED
 
@@ -23,7 +23,7 @@ def _stand_in_for_ssh(folder, hosts):
     (folder / "ssh").chmod(0o755)
 
 
-def test_a_cluster_from_setup_passes_the_first_three_drills(lab):
+def test_a_cluster_from_setup_passes_the_drills_of_its_printed_file(lab):
     hosts = [lab.host(name, wait=False) for name in ("s1", "s2", "s3")]
     for host in hosts:
         host.wait_for_boot()
@@ -35,7 +35,6 @@ def test_a_cluster_from_setup_passes_the_first_three_drills(lab):
     def here(text):
         return re.sub(r"10\.0\.0\.(\d)", lambda found: hosts[int(found[1]) - 1].address, text)
 
-    (lab.directory / "cluster.toml").write_text(here(example("A game day")))
     commands = "".join(re.findall(r"^```sh\n(.*?)^```$", section("A game day"), re.M | re.S))
     for command in here(commands).splitlines():
         may_miss = " || [ $? = 1 ]" if "--yes-break-it" in command else ""
@@ -44,11 +43,13 @@ def test_a_cluster_from_setup_passes_the_first_three_drills(lab):
     results = [json.loads(path.read_text()) for path in sorted(lab.directory.glob("volstore-drills/*/result.json"))]
     assert {result["scenario"]: result["configuration"]["objective"]["write_outage"] for result in results} == {
         "leader-kill": 2 * INSTALLED.seconds,
+        "leader-partition": 2 * INSTALLED.seconds,
         "leader-pause": 2 * INSTALLED.seconds,
         "rolling-restart": 0.6,
     }
     excused = () if os.environ.get("QUIET_MACHINE") else _TIMED
     for result in results:
         assert [check for check in result["checks"] if not (check["passed"] or check["name"].startswith(excused))] == []
+        assert {fault["verdict"] for fault in result["faults"]} == {"proven"}
         assert f"election time-out is {INSTALLED.seconds:g} s" in result["about"]
         assert len({event["node"] for event in result["events"] if event["what"] == "leader"} - {None}) > 1

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
+from click.core import ParameterSource
 from click.shell_completion import CompletionItem
 
 from volstore.cli_common.arguments import SingleDash
@@ -48,7 +49,12 @@ def _complete_scenario(ctx: click.Context, parameter: click.Parameter, incomplet
 @click.command(
     cls=SingleDash,
     short_help="Rehearse a failure, and measure what users would feel.",
-    examples=["volstore drill --list", "volstore drill leader-kill", "volstore drill host-failover"],
+    examples=[
+        "volstore drill --list",
+        "volstore drill leader-kill",
+        "volstore drill host-failover",
+        "volstore drill --print-cluster > cluster.toml",
+    ],
 )
 @click.argument("scenario", default=DEFAULT_SCENARIO, shell_complete=_complete_scenario)
 @click.option("--local", "nodes", type=click.IntRange(1, 7), metavar="N", help="Servers of a throw-away cluster. [3]")
@@ -59,6 +65,7 @@ def _complete_scenario(ctx: click.Context, parameter: click.Parameter, incomplet
     metavar="FILE",
     help="An existing cluster, with the commands for each fault.",
 )
+@click.option("--print-cluster", is_flag=True, help="Print the FILE for your cluster from `volstore setup`.")
 @click.option("--hosts", metavar="A,B", help=f"For {REPLICATED}: you break A, and B takes over.")
 @click.option("--yes-break-it", is_flag=True, help="With --cluster: really break it.")
 @click.option("--dry-run", is_flag=True, help="Only print what would be done.")
@@ -81,6 +88,7 @@ def drill(
     scenario: str,
     nodes: int | None,
     cluster: Path | None,
+    print_cluster: bool,
     hosts: str | None,
     yes_break_it: bool,
     dry_run: bool,
@@ -96,6 +104,12 @@ def drill(
     a throw-away cluster on this machine (as root with its own network), or on the cluster in the file of --cluster. At
     the end it checks from every client's answers that nothing was lost, and writes a report.
 
+    The drill observes each fault. It fails if a command had no effect or struck another server, and reports a fault
+    that it can't see as unproven.
+
+    --print-cluster asks the cluster of the current context, so run it as root on a server. The file has your token, and
+    commands for kill, restart, pause and partition, which need ssh and sudo.
+
     A throw-away cluster has the time-outs, TLS and access control of `volstore setup`. Objectives that allow for an
     election follow the cluster's own time-outs; --list shows them for the time-outs of `volstore setup`.
 
@@ -106,8 +120,8 @@ def drill(
     Run it on another machine, with a management token and ssh as root to both.
 
     \b
-    Exit codes: 0 passed, 1 an objective was missed or a promise broken,
-    2 wrong arguments, 130 interrupted (healed and stopped).
+    Exit codes: 0 passed, 1 an objective was missed, a promise broken, or a fault
+    refuted, 2 wrong arguments, 130 interrupted (healed and stopped).
     """
     from volstore.drill.faults.injector import provide
     from volstore.drill.scenario import ScenarioError, find, why_impossible
@@ -115,6 +129,12 @@ def drill(
 
     if listed:
         _list()
+        return 0
+    if print_cluster:
+        given = {name for name in ctx.params if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE}
+        if given != {"print_cluster"}:
+            raise click.UsageError("--print-cluster takes no scenario and no other option")
+        _print_cluster()
         return 0
     has_options_for_servers = yes_break_it or any(option is not None for option in (nodes, cluster, seed, minutes))
     if scenario == REPLICATED:
@@ -176,6 +196,22 @@ def _list() -> None:
     rows += [[scenario.name, _most(scenario.outage), _most(None)] for scenario in HOST_SCENARIOS.values()]
     rows.append([REPLICATED, _most(None), _most(None)])
     table(["Scenario", "Write outage", "Read outage"], rows)
+
+
+def _print_cluster() -> None:
+    from volstore.cli_common import contexts
+    from volstore.client import ClientError, SyncClient, from_environment
+    from volstore.drill.targets.printed_file import printed_file
+    from volstore.drill.targets.target import TargetError
+
+    try:
+        connection = from_environment(os.environ, {}, contexts.in_use(os.environ, {}))
+        peers = SyncClient(connection).get("/v1/operator/node")["peers"]
+        echo(printed_file(connection, [peer["server"] for peer in peers]))
+    except ClientError as error:
+        raise Failed(f"Error: the cluster can't be asked: {error}; run this as root on one of its servers") from None
+    except TargetError as error:
+        raise Failed(f"Error: {error}") from None
 
 
 def _most(seconds: float | None) -> str:

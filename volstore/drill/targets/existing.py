@@ -33,7 +33,7 @@ from volstore.drill.volumes import remove_volumes
 #
 #     token_file = "drill.token"          # a management token; otherwise VOLSTORE_TOKEN
 #     ca_file = "ca.pem"                  # your own authority, for https; cert_file and key_file: our certificate
-#     command_timeout = "30s"
+#     command_timeout = "30s"             # token and ca may have the contents of token_file and ca_file instead
 #
 #     [[nodes]]
 #     name = "s1"                         # its name in the cluster
@@ -69,7 +69,9 @@ class _Server(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
 class _File(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     nodes: list[_Server]
     faults: dict[str, _Commands] = {}
+    token: str = ""
     token_file: str = ""
+    ca: str = ""
     ca_file: str = ""
     cert_file: str = ""
     key_file: str = ""
@@ -206,20 +208,34 @@ def _hint(meant: str | None, known: Sequence[str]) -> str:
 
 
 def _access(path: Path, file: _File, environment: Mapping[str, str]) -> Access:
+    for key, given in (("token", file.token and file.token_file), ("ca", file.ca and file.ca_file)):
+        if given:
+            raise TargetError(f"{path}: give {key} or {key}_file, not both")
     token = bare_token(environment.get("VOLSTORE_TOKEN") or environment.get("NOMAD_TOKEN") or "")
     folder = path.parent
     try:
+        if file.token:
+            token = parse_token(file.token, "token")
         if file.token_file:
             token = parse_token(read_text(folder / file.token_file), file.token_file)
         if bool(file.cert_file) != bool(file.key_file):
             raise TargetError(f"{path}: give both cert_file and key_file, or none")
         tls = ssl.create_default_context(cafile=folder / file.ca_file) if file.ca_file else None
+        if file.ca:
+            tls = _trusting(file.ca, path)
         if file.cert_file:
             tls = tls or ssl.create_default_context()
             tls.load_cert_chain(folder / file.cert_file, folder / file.key_file)
     except (OSError, Unreadable) as error:
         raise TargetError(f"{path}: can't use the token or certificate files that it names: {error}") from None
     return Access(token, tls)
+
+
+def _trusting(authority: str, path: Path) -> ssl.SSLContext:
+    try:
+        return ssl.create_default_context(cadata=authority.encode("ascii", "ignore").decode() or " ")
+    except ssl.SSLError:
+        raise TargetError(f"{path}: ca: it has no certificate in PEM; print the file again") from None
 
 
 def _host(url: str) -> str:

@@ -1,0 +1,81 @@
+"""Writes the file of `--cluster` for a cluster whose servers `volstore setup` has installed."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from volstore.client import Connection
+from volstore.common.text import host_and_port
+from volstore.common.text_files import Unreadable, read_text
+from volstore.drill.targets.target import TargetError
+from volstore.formats.toml import toml_line
+
+_ROOT = "ssh {host} sudo"
+_PROCESS_FAULTS = f"""
+[faults.kill]
+do = "{_ROOT} systemctl kill --signal=KILL volstore"
+# systemd refuses a sixth start within five minutes, unless reset-failed clears its count.
+heal = ["{_ROOT} systemctl reset-failed volstore", "{_ROOT} systemctl start volstore"]
+
+[faults.restart]
+do = ["{_ROOT} systemctl reset-failed volstore", "{_ROOT} systemctl restart volstore"]
+
+[faults.pause]
+do = "{_ROOT} systemctl kill --signal=STOP volstore"
+heal = "{_ROOT} systemctl kill --signal=CONT volstore"
+
+# These rules drop only the Raft traffic of the server. Its clients, ssh and the host's storage aren't cut off.
+[faults.partition]"""
+
+
+def printed_file(connection: Connection, members: Sequence[Mapping[str, Any]]) -> str:
+    """Return the file. `members` are the servers in the answer to /v1/operator/node, and the drill gets the credentials
+    of `connection`. Raises TargetError."""
+    if unseen := [member["name"] for member in members if not member["http_address"]]:
+        raise TargetError(f"the address of {unseen[0]} is unknown: start that server, or ask another one")
+    if len({host_and_port(member["http_address"])[0] for member in members}) < len(members):
+        raise TargetError(
+            "several servers share a host, so the commands for `volstore setup` can't tell them apart: write the file "
+            "by hand, or drill a throw-away cluster, which needs none"
+        )
+    scheme = "https" if connection.address.startswith("https:") else "http"
+    lines = ["# A cluster for `volstore drill SCENARIO --cluster THIS-FILE`.", *_credentials(connection)]
+    for member in sorted(members, key=lambda member: member["name"]):
+        url = f"{scheme}://{member['http_address']}"
+        lines += ["", "[[nodes]]", toml_line("name", member["name"]), toml_line("url", url)]
+    lines.append(_PROCESS_FAULTS)
+    rules = _rules([member["raft_address"] for member in members])
+    for key, verb in (("do", "add"), ("heal", "delete")):
+        lines += [f"{key} = [", *(f'    "{_ROOT} {ip} rule {verb} {rule}",' for ip, rule in rules), "]"]
+    return "\n".join(lines)
+
+
+def _credentials(connection: Connection) -> list[str]:
+    lines = []
+    if connection.token:
+        lines += ["# Keep this file secret, because it has a token.", toml_line("token", connection.token)]
+    if connection.cacert:
+        try:
+            authority = read_text(Path(connection.cacert))
+        except Unreadable as error:
+            raise TargetError(str(error)) from None
+        escaped = (toml_line("", line).removeprefix(' = "')[:-1] for line in authority.splitlines())
+        lines += ['ca = """', *escaped, '"""']
+    for key, file in (("cert_file", connection.client_cert), ("key_file", connection.client_key)):
+        lines += [toml_line(key, Path(file).absolute())] if file else []
+    return lines
+
+
+def _rules(raft_addresses: Sequence[str]) -> list[tuple[str, str]]:
+    """Return the form of `ip` and the rule for each Raft port, each direction, and each version of IP in use."""
+    found = set()
+    for host, port in map(host_and_port, raft_addresses):
+        try:
+            families = {entry[0] for entry in socket.getaddrinfo(host, port)}
+        except OSError as error:
+            raise TargetError(f"the name {host} of a server can't be resolved here: {error.strerror}") from None
+        found |= {("ip -6" if family == socket.AF_INET6 else "ip", port) for family in families}
+    return [(ip, f"ipproto tcp {end} {port} blackhole") for ip, port in sorted(found) for end in ("dport", "sport")]
