@@ -14,6 +14,7 @@ ANY = Objective(None, None, None, "nothing is asked")
 KEPT = "No acknowledged write is lost"
 ONCE = "Every write takes effect once, or not at all where it was refused"
 LINEARIZABLE = "Every volume's history is linearizable"
+EXCLUSIVE = "A claim keeps others out until its own release"
 ORDER = "Later requests see no earlier state"
 FRESH = "Stale reads are no older than they say, and never go back"
 SAME = "All nodes hold the same state"
@@ -49,6 +50,10 @@ class History:
     def finds_nothing(self, **fields: Any) -> Request:
         return self._add(Kind.DEREGISTER, Outcome.REFUSED, {"status": 404, **fields})
 
+    def answered(self, kind: Kind, status: int | None, **fields: Any) -> Request:
+        outcome = {200: Outcome.DONE, None: Outcome.UNKNOWN}.get(status, Outcome.REFUSED)
+        return self._add(kind, outcome, {"status": status, **fields})
+
     def read(self, value: str | None, index: int, **fields: Any) -> Request:
         return self._add(
             fields.pop("kind", Kind.READ_DEFAULT), Outcome.DONE, {"value": value, "index": index, **fields}
@@ -73,5 +78,5 @@ class History:
 
 
 def holds(index: int = 9, node: str = "s1", digest: str = "d", **volumes: tuple[str, int]) -> Final:
-    """A node's final state: volumes as (value, ModifyIndex)."""
+    """A node's final state: volumes as (value, ModifyIndex), with the allocation that holds it."""
     return Final(node, index, digest, {name: Held(*held) for name, held in volumes.items()})

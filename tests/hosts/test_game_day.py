@@ -17,7 +17,7 @@ _TIMED = ("Outage of ", "No failed request")
 
 def _stand_in_for_ssh(folder, hosts):
     """The lab's hosts have neither sshd nor sudo."""
-    run = 'shift; exec "$@"'
+    run = 'unset VOLSTORE_ADDR; shift; exec "$@"'
     cases = "".join(f'{host.address}) shift; exec {shlex.join(host.command(run))} - "$@";;\n' for host in hosts)
     (folder / "ssh").write_text(f"#!/bin/sh\ncase $1 in\n{cases}esac\nexit 255\n")
     (folder / "ssh").chmod(0o755)

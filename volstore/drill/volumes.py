@@ -90,13 +90,22 @@ def holder_of(volume: Answer) -> str | None:
 
 async def prepare_claims(exchange: Exchange, servers: Sequence[TargetServer], seconds: float) -> str:
     """Report the allocations. Returns "", or the reason why that failed."""
-    for name, id in ALLOCATIONS.items():
-        job = {"Namespace": NAMESPACE, "JobID": f"drill-{name}", "NodeID": NODE}
-        path = f"/v1/allocation/{id}?namespace={NAMESPACE}"
-        body = job | {"ClientStatus": "running", "DesiredStatus": "run"}
-        if (answer := await _retry(exchange, servers, "PUT", path, seconds, body)).status != 200:
-            return f"PUT {path} was answered {_said(answer)}"
+    for name in ALLOCATIONS:
+        # The allocation of a killed drill is lost by now, and a lost allocation can't run again.
+        await _retry(exchange, servers, "DELETE", _allocation_path(name), seconds)
+        answer = await _retry(exchange, servers, "PUT", _allocation_path(name), seconds, _allocation(name, "running"))
+        if answer.status != 200:
+            return f"PUT {_allocation_path(name)} was answered {_said(answer)}"
     return ""
+
+
+def _allocation_path(name: str) -> str:
+    return f"/v1/allocation/{ALLOCATIONS[name]}?namespace={NAMESPACE}"
+
+
+def _allocation(name: str, status: str) -> dict[str, Any]:
+    job = {"Namespace": NAMESPACE, "JobID": f"drill-{name}", "NodeID": NODE}
+    return job | {"ClientStatus": status, "DesiredStatus": "run"}
 
 
 async def why_no_cas(exchange: Exchange, servers: Sequence[TargetServer]) -> str:
@@ -140,9 +149,12 @@ async def remove_volumes(exchange: Exchange, servers: Sequence[TargetServer], se
     removal is repeated until the namespace is gone.
     """
     loop, end = asyncio.get_running_loop(), math.inf
-    # An allocation's claims end with it, and a claim that arrives later is refused.
-    paths = [f"/v1/allocation/{id}?namespace={NAMESPACE}" for id in ALLOCATIONS.values()]
-    ended = [await _retry(exchange, servers, "DELETE", path, seconds) for path in paths]
+    # The claims of a complete allocation end, and later ones are refused. It is removed with its namespace.
+    ended = [
+        await _retry(exchange, servers, "PUT", _allocation_path(name), seconds, _allocation(name, "complete"))
+        for name in ALLOCATIONS
+        if (await _retry(exchange, servers, "GET", _allocation_path(name), seconds)).status == 200
+    ]
     while True:
         listed = await _retry(exchange, servers, "GET", f"/v1/volumes?type=csi&namespace={NAMESPACE}", seconds)
         if listed.status != 200:

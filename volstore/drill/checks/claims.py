@@ -71,7 +71,8 @@ def histories(
         if write.volume in volumes and write.effect is not Effect.NONE:
             given = write.requests[0].allocation if write.kind.of_claims else write.value
             input = (write.kind.value,) if given is None else (write.kind.value, given)
-            operation = Operation(write.start, write.end, input, write.answered.status)
+            status = _OK if write.effect is Effect.DONE else write.answered.status
+            operation = Operation(write.start, write.end, input, status)
             found[write.volume].append(Known(operation, line(write.answered)))
             # A copy must change nothing. It is in the history only so that a reader sees it.
             copies = (r for r in write.requests if write.end is not None and r.start > write.end)

@@ -1,0 +1,86 @@
+"""The checks know claims, releases and `cas`, and find a late copy that changes something."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.drill.histories import EXCLUSIVE, LINEARIZABLE, ONCE, History, holds
+from volstore.drill.checks.history import failed
+from volstore.drill.record import Kind
+from volstore.protocol.refusals import TAKEN
+
+
+@pytest.fixture
+def history():
+    made = History()
+    made.register("v1", 1)
+    return made
+
+
+def test_claims_that_take_turns_pass_with_their_refusals(history):
+    history.answered(Kind.CLAIM, 200, allocation="A", index=2)
+    history.answered(Kind.CLAIM, 409, allocation="B", reason=TAKEN)
+    history.answered(Kind.DEREGISTER, 409)
+    history.answered(Kind.RELEASE, 200, allocation="B", index=2)
+    history.read("v1", 2, allocation="A")
+    history.answered(Kind.RELEASE, 200, allocation="A", index=3)
+    history.answered(Kind.CLAIM, 200, allocation="B", index=4)
+    assert history.violations(holds(a=("v1", 4, "B"))) == []
+    assert history.violations(holds(a=("v1", 4))) == [EXCLUSIVE]
+    assert failed(history.requests, []) == []
+
+
+def test_a_late_copy_of_a_release_must_not_free_a_later_claim(history):
+    first = history.answered(Kind.RELEASE, 200, allocation="A", index=1)
+    history.answered(Kind.CLAIM, 200, allocation="A", index=2)
+    history.answered(Kind.RELEASE, 200, allocation="A", index=3, repeats=first.number)
+    assert history.violations(holds(a=("v1", 2, "A"))) == []
+    history.answered(Kind.CLAIM, 200, allocation="B", index=4)
+    check = history.judged(holds(a=("v1", 4, "B")))[EXCLUSIVE]
+    assert not check.passed
+    assert any("releases a for A (repeats request 2)" in line for line in check.history)
+    assert "claims a for B" in check.history[-1]
+
+
+def test_a_release_that_made_a_deregister_possible_must_not_be_refused(history):
+    history.answered(Kind.CLAIM, 200, allocation="A", index=2)
+    history.answered(Kind.RELEASE, 404, allocation="A", end=9.0)
+    history.deregister(4)
+    assert history.violations(holds()) == [EXCLUSIVE]
+
+
+def test_the_copy_of_an_acknowledged_release_must_not_be_refused(history):
+    first = history.answered(Kind.RELEASE, 200, allocation="A", index=2)
+    history.deregister(3)
+    history.answered(Kind.RELEASE, 404, allocation="A", repeats=first.number)
+    assert history.violations(holds()) == [ONCE]
+
+
+@pytest.mark.parametrize("holder", [(), ("A",)])
+def test_a_claim_without_an_answer_may_have_been_taken_or_not(history, holder):
+    history.answered(Kind.CLAIM, None, allocation="A")
+    assert history.violations(holds(a=("v1", 2, *holder))) == []
+
+
+def test_a_volume_without_a_claim_is_not_in_use(history):
+    history.answered(Kind.DEREGISTER, 409)
+    assert history.violations(holds(a=("v1", 1))) == [EXCLUSIVE]
+
+
+def test_a_claim_that_is_refused_for_another_reason_is_a_failed_request(history):
+    refused = history.answered(Kind.CLAIM, 409, allocation="A", error="unschedulable")
+    assert history.violations(holds(a=("v1", 1))) == []
+    assert failed(history.requests, []) == [refused]
+
+
+@pytest.mark.parametrize("kind", [Kind.REGISTER_CAS, Kind.DEREGISTER_CAS])
+@pytest.mark.parametrize(
+    ("expects", "status", "is_right"),
+    [("v2", 200, True), ("v2", 409, False), ("v1", 409, True), ("v1", 200, False), (None, 200, False)],
+)
+def test_cas_succeeds_on_the_current_value_and_only_there(history, kind, expects, status, is_right):
+    history.register("v2", 2)
+    value = "v3" if kind is Kind.REGISTER_CAS else None
+    history.answered(kind, status, expects=expects, value=value, index=3)
+    final = holds(a=("v2", 2)) if status == 409 else holds(a=("v3", 3)) if value else holds()
+    assert history.violations(final) == ([] if is_right else [LINEARIZABLE])

@@ -1,0 +1,74 @@
+"""The file that `volstore drill --print-cluster` prints is complete, and reads back."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+import pytest
+from click.testing import CliRunner
+
+from volstore.cli.drill import drill
+from volstore.client import Connection
+from volstore.drill.targets.existing import read_cluster_file
+from volstore.drill.targets.printed_file import printed_file
+from volstore.drill.targets.target import Fault, FaultKind, TargetError
+from volstore.tls.certificates import create_authority
+
+TOKEN = "c07ba3b6-2a4f-4b43-9b9f-1c3a5d8c0d5e"
+
+
+def members(host="10.0.0.{}"):
+    return [
+        {"name": f"s{n}", "http_address": f"{host.format(n)}:5646", "raft_address": f"{host.format(n)}:5647"}
+        for n in (1, 2, 3)
+    ]
+
+
+def read(folder, text):
+    (folder / "cluster.toml").write_text(text)
+    return read_cluster_file(folder / "cluster.toml", {})
+
+
+@pytest.mark.parametrize(("host", "ip"), [("10.0.0.{}", "ip"), ("[fd00::{}]", "ip -6")])
+def test_the_file_needs_no_other_file_and_has_four_faults(tmp_path, host, ip):
+    create_authority(tmp_path, now=datetime.now(UTC))
+    authority = tmp_path / "ca.pem"
+    authority.write_text(f'# """ C:\\new ü\n{authority.read_text()}')
+    text = printed_file(Connection("https://a", TOKEN, cacert=str(authority)), members(host))
+    authority.unlink()
+    file = read(tmp_path, text)
+    assert (file.access.token, len(file.access.tls.get_ca_certs())) == (TOKEN, 1)
+    assert [node.url for node in file.nodes] == [f"https://{host.format(n)}:5646" for n in (1, 2, 3)]
+    possible = {kind for kind in FaultKind if file.has(Fault(kind, ("s2",))) is None}
+    assert possible == {"kill", "restart", "pause", "partition"}
+    cut = Fault(FaultKind.PARTITION, ("s2",))
+    for verb, commands in (("add", file.do(cut, "s2")), ("delete", file.heal(cut, "s2"))):
+        assert [" ".join(command) for command in commands] == [
+            f"ssh {host.format(2).strip('[]')} sudo {ip} rule {verb} ipproto tcp {end} 5647 blackhole"
+            for end in ("dport", "sport")
+        ]
+
+
+def test_a_cluster_that_the_commands_dont_fit_is_refused():
+    with pytest.raises(TargetError, match="several servers share a host"):
+        printed_file(Connection(), members("127.0.0.1"))
+    with pytest.raises(TargetError, match="the address of s4 is unknown"):
+        printed_file(Connection(), [*members(), {"name": "s4", "http_address": ""}])
+
+
+@pytest.mark.parametrize(
+    ("lines", "error"),
+    [
+        ('token = "a"\ntoken_file = "b"', "give token or token_file, not both"),
+        ('ca = "a"\nca_file = "b"', "give ca or ca_file, not both"),
+        ('ca = "ü"', "ca: it has no certificate"),
+    ],
+)
+def test_wrong_credentials_are_named(tmp_path, lines, error):
+    with pytest.raises(TargetError, match=error):
+        read(tmp_path, f"{lines}\n{printed_file(Connection(), members())}")
+
+
+def test_the_option_stands_alone():
+    refused = CliRunner().invoke(drill, ["leader-kill", "--print-cluster"])
+    assert (refused.exit_code, "takes no scenario" in refused.output) == (2, True)
