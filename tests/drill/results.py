@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from random import Random
 
-from volstore.drill.record import Check, Event, Kind, Outage, Outcome, Request, Result
+from volstore.drill.checks.proofs import took_effect
+from volstore.drill.record import Check, Event, Kind, Outage, Outcome, Proof, Request, Result, Verdict
 
 HOSTILE = "<script>alert('x')</script>\"&amp;</pre>]]>--><b>|*_`\x1b[31m\x00\ud800 @all #1 http://127.0.0.1/ www.x"
 
@@ -19,6 +20,11 @@ def failed(result: Result, *, lines: int = 4) -> Result:
     """The same drill, that lost a write."""
     history = [f"{n}.00 s  client 1 at s1  register v{n}: done (`index {n}`)" for n in range(lines)]
     return replace(result, checks=[*result.checks, Check("No write lost", False, "1 of 200 is gone", history)])
+
+
+def unproven(result: Result) -> Result:
+    proofs = [Proof("pause of s2", 3.0, Verdict.UNPROVEN, "the pause of s2 was too short to be seen", ["true"])]
+    return replace(result, checks=[*result.checks, took_effect(proofs)], proofs=proofs)
 
 
 def hostile() -> Result:

@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from volstore.protocol.refusals import TAKEN
+from volstore.protocol.refusals import LEAVING, TAKEN
 
 
 class Outcome(StrEnum):
@@ -101,7 +101,7 @@ class Request:
             return False
         if self.status == 404:
             return self.kind is not Kind.REGISTER_CAS
-        return self.status == 409 and (self.reason == TAKEN or not self.kind.of_claims)
+        return self.status == 409 and (self.reason in (TAKEN, LEAVING) or not self.kind.of_claims)
 
 
 @dataclass(frozen=True, slots=True)
