@@ -382,9 +382,10 @@ class Load:
             reason=answer.reason if outcome is Outcome.REFUSED else "",
         )
         self.requests.append(request)
-        self._recent[server.name].append((end, Outcome.DONE if request.declined else outcome))
-        if outcome is Outcome.DONE:
+        self._recent[server.name].append((end, Outcome.DONE if request.served else outcome))
+        if request.served:
             self._last[kind.writes] = end
+        if outcome is Outcome.DONE:
             self._errands.learn(request)
         self._note(request)
         return request

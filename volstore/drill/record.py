@@ -94,6 +94,11 @@ class Request:
     """The code of a refusal."""
 
     @property
+    def served(self) -> bool:
+        """Whether the cluster did its work for this request, which ends an outage."""
+        return self.outcome is Outcome.DONE or self.declined
+
+    @property
     def declined(self) -> bool:
         """Whether the volume's state ruled the write out. That is a valid answer, which the load provokes on purpose,
         and the check of linearizability judges whether it was right."""

@@ -6,8 +6,9 @@ import pytest
 
 from tests.drill.histories import EXCLUSIVE, LINEARIZABLE, ONCE, History, holds
 from volstore.drill.checks.history import failed
-from volstore.drill.record import Kind
-from volstore.protocol.refusals import TAKEN
+from volstore.drill.checks.outage import outages
+from volstore.drill.record import Event, Kind
+from volstore.protocol.refusals import LEAVING, TAKEN
 
 
 @pytest.fixture
@@ -60,6 +61,14 @@ def test_the_copy_of_an_acknowledged_release_must_not_be_refused(history):
 def test_a_claim_without_an_answer_may_have_been_taken_or_not(history, holder):
     history.answered(Kind.CLAIM, None, allocation="A")
     assert history.violations(holds(a=("v1", 2, *holder))) == []
+
+
+@pytest.mark.parametrize(("reason", "seconds"), [(TAKEN, 0.5), (LEAVING, 0.5), ("", 1.5)])
+def test_a_claim_of_a_taken_volume_is_an_answer_and_no_outage(history, reason, seconds):
+    history.answered(Kind.CLAIM, 409, allocation="A", reason=reason)
+    history.register("v2", 2)
+    writes, _ = outages(history.requests, [Event(0.0, "fault", "kill")], [], 3.5)
+    assert writes.seconds == seconds
 
 
 def test_a_volume_without_a_claim_is_not_in_use(history):

@@ -89,9 +89,7 @@ def failed(requests: Iterable[Request], absences: Sequence[Absence]) -> list[Req
     return [
         request
         for request in requests
-        if request.outcome is not Outcome.DONE
-        and not request.declined
-        and not absent.overlaps(request.node, request.start, request.end)
+        if not request.served and not absent.overlaps(request.node, request.start, request.end)
     ]
 
 

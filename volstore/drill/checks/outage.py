@@ -6,7 +6,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from itertools import pairwise
 
-from volstore.drill.record import Absence, Event, Kind, Outage, Outcome, Request
+from volstore.drill.record import Absence, Event, Kind, Outage, Request
 
 READS = frozenset({Kind.READ_DEFAULT, Kind.READ_CONSISTENT})
 """Stale reads don't count, because an isolated server answers them too."""
@@ -19,7 +19,7 @@ def outages(
     """Return, for each fault, the longest silence of writes and of reads before the next fault. The last fault lasts to
     `until`.
 
-    A silence is the time between two successful requests. It begins when a client waits, so a client's pause between
+    A silence is the time between two served requests. It begins when a client waits, so a client's pause between
     two requests doesn't count. Silences are measured on each server while it should answer. While no server should,
     they are measured on all servers together, until one of them answers. The longest silence counts, and its server is
     None if all servers were silent. A write that is in flight at the fault and is answered at once doesn't hide the
@@ -62,7 +62,7 @@ class _Lane:
     def __init__(self, requests: Sequence[Request]) -> None:
         ordered = sorted(requests, key=lambda request: request.end)
         self._ends = [request.end for request in ordered]
-        self._done = [request.end for request in ordered if request.outcome is Outcome.DONE]
+        self._done = [request.end for request in ordered if request.served]
         self._earliest = [float("inf")] * (len(ordered) + 1)
         """For each position in `_ends`, the earliest start of the requests that end there or later."""
         for place in range(len(ordered) - 1, -1, -1):

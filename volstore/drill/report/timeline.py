@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from volstore.drill.checks.outage import READS, WRITES
-from volstore.drill.record import Outage, Outcome, Result
+from volstore.drill.record import Outage, Result
 from volstore.drill.report.figures import Series, Span, affects, faults, leaderships, series, span
 from volstore.drill.report.markup import Markup, Scale, area, bands, clock_ticks, columns, join, label, line, tag
 
@@ -242,7 +242,7 @@ def outage_chart(result: Result, outages: Sequence[Outage], width: float, name: 
     x = Scale(low, high, _OUTAGE_LEFT, width - _OUTAGE_RIGHT)
     hit = [span for span in faults(result.events, result.seconds) if span.start < high and span.end > low]
     changes = [span for span in leaderships(result.events, result.seconds) if low <= span.start <= high]
-    near = [r for r in result.requests if low <= r.end <= high and r.outcome is Outcome.DONE]
+    near = [r for r in result.requests if low <= r.end <= high and r.served]
     parts: list[str] = []
     rows: dict[str | None, tuple[float, float]] = {}
     top = _TOP
