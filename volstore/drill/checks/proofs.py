@@ -55,7 +55,7 @@ def prove(seen: Sightings, requests: Sequence[Request], commands: Sequence[str])
     verdicts = {one.verdict for one in found}
     verdict = next(worst for worst in (Verdict.REFUTED, Verdict.UNPROVEN, Verdict.PROVEN) if worst in verdicts)
     detail = "; ".join(one.text for one in found if verdict is not Verdict.REFUTED or one.verdict is verdict)
-    return Proof(str(seen.fault), seen.begun, verdict, detail, list(commands))
+    return Proof(str(seen.fault), seen.begun, verdict, detail, list(dict.fromkeys(commands)))
 
 
 def took_effect(proofs: Sequence[Proof]) -> Check:
@@ -309,8 +309,9 @@ def _struck_too(seen: Sightings, name: str) -> str:
     if kind is FaultKind.PAUSE and seen.lasted >= _LONG and not answers:
         return f"{spared} didn't answer for {seen.lasted:.1f} s"
     if kind in (FaultKind.PARTITION, FaultKind.ONE_WAY) and answers:
-        rest = [other for other in seen.looks if other != name and other not in (*seen.fault.nodes, *seen.shared)]
-        if rest and all(_is_lost(answers[-1][1].peer(other), float("inf")) for other in rest):
+        rest = [other for other in seen.looks if other != name and other not in seen.shared]
+        is_alone = all(_is_lost(answers[-1][1].peer(other), float("inf")) for other in rest)
+        if is_alone and set(rest) - set(seen.fault.nodes):
             return f"{spared} lost its connection to {' and '.join(rest)}"
     if kind is FaultKind.CLOCK_JUMP and any(_clock_jumps(seen, name)):
         return f"{spared} had its clock changed"
