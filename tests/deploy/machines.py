@@ -5,13 +5,22 @@ They are namespaces of this one. Files that a test writes there are in memory, a
 
 from __future__ import annotations
 
+import asyncio
+import ctypes
 import os
 import shlex
 import subprocess
 import sys
+from collections.abc import Coroutine, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 from types import TracebackType
+from typing import Any, TypeVar
 
+from tests.process.agents import until
+
+T = TypeVar("T")
 ROOT = Path(__file__).parents[2]
 _BIN = Path(sys.prefix) / "bin"
 _FOLDERS = ("etc", "opt", "var")
@@ -46,7 +55,7 @@ class Machines:
     """The machines at `addresses`, in one network with this one, which has `own`. For a `with` statement."""
 
     def __init__(self, folder: Path, own: str, addresses: list[str]) -> None:
-        self._folder, self._own, self._addresses = folder, own, addresses
+        self.folder, self._own, self._addresses = folder, own, addresses
         self._running: list[subprocess.Popen[bytes]] = []
         self.environment = {
             "HOME": str(folder),
@@ -60,12 +69,13 @@ class Machines:
             ("near", {"ssh": _SSH, "scp": _SCP, "make": _MAKE}),
             ("far", {"apt-get": _APT_GET, "systemctl": _SYSTEMCTL}),
         ):
-            (self._folder / place).mkdir()
+            (self.folder / place).mkdir()
             for name, text in programs.items():
-                (self._folder / place / name).write_text(f"#!/bin/sh\n{text}\n")
-                (self._folder / place / name).chmod(0o755)
+                (self.folder / place / name).write_text(f"#!/bin/sh\n{text}\n")
+                (self.folder / place / name).chmod(0o755)
         try:
             self._hub = self._held(["--net"], "ip link add hub type bridge && ip link set hub up && ip link set lo up")
+            self._ip(self._hub, "link set hub address 02:00:00:00:00:01")  # or it changes when a port leaves
             self._ip(self._hub, f"address add {self._own}/24 dev hub")
             for number, address in enumerate(self._addresses):
                 self._add(number, address)
@@ -85,8 +95,47 @@ class Machines:
         """The prefix of a command that runs on this machine, and reaches the others."""
         return ["nsenter", f"--target={self._hub}", "--net"]
 
+    def sh(self, script: str) -> str:
+        """The output of a script on this machine, each of whose commands has to succeed."""
+        done = subprocess.run(
+            [*self.here(), "bash", "-ec", script], cwd=self.folder, env=self.environment, stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=300, check=False,
+        )  # fmt: skip
+        assert done.returncode == 0, f"{script}\nfailed:\n{done.stdout}"
+        return done.stdout
+
+    def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine in a thread that is in the machines' network."""
+
+        def inside() -> T:
+            with Path(f"/proc/{self._hub}/ns/net").open() as network:
+                assert ctypes.CDLL(None).setns(network.fileno(), 0) == 0
+            return asyncio.run(_tidily(work))
+
+        with ThreadPoolExecutor(1) as thread:
+            return thread.submit(inside).result()
+
+    @contextmanager
+    def paused(self, address: str) -> Iterator[None]:
+        """The machine's server stands still, while its kernel goes on accepting connections and data."""
+        self.sh(f"ssh -n root@{address} 'kill -STOP $(cat /var/cache/volstore.pid)'")
+        try:
+            yield
+        finally:
+            self.sh(f"ssh -n root@{address} 'kill -CONT $(cat /var/cache/volstore.pid)'")
+
+    @contextmanager
+    def unplugged(self, address: str) -> Iterator[None]:
+        """All packets from and to the machine are dropped."""
+        port = f"port{self._addresses.index(address)}"
+        self._ip(self._hub, f"link set {port} nomaster")
+        try:
+            yield
+        finally:
+            self._ip(self._hub, f"link set {port} master hub")
+
     def _add(self, number: int, address: str) -> None:
-        own = self._folder / address
+        own = self.folder / address
         own.mkdir()
         folders = {*_FOLDERS, *_closed_to_others()}
         mounts = [f"mount -t tmpfs none {own}"]
@@ -120,6 +169,18 @@ class Machines:
     def _ip(self, process: int, *commands: str) -> None:
         for command in commands:
             subprocess.run(["nsenter", f"--target={process}", "--net", "ip", *command.split()], check=True)
+
+
+def _descriptors() -> int:
+    return len(list(Path("/proc/self/fd").iterdir()))
+
+
+async def _tidily(work: Coroutine[Any, Any, T]) -> T:
+    """TLS connections close in the background, and the loop must outlast them."""
+    before = _descriptors()
+    result = await asyncio.wait_for(work, 300)
+    await until(lambda: _descriptors() <= before, what="all connections are closed")
+    return result
 
 
 def _closed_paths() -> list[Path]:

@@ -18,8 +18,8 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError, NoLeader
 from volstore.http import toolkit as http
 
-HEARTBEAT_EVERY = 10.0
-"""A stream sends a heartbeat after so many seconds without an event."""
+HEARTBEAT_EVERY = 5.0
+"""A stream sends a heartbeat after so many seconds without an event. deploy/proxy/Caddyfile relies on that."""
 _PASSED_AT_ONCE = 4096
 """In one pass of the event loop, a stream skips at most so many entries whose marks don't concern it."""
 
