@@ -2,6 +2,7 @@
 # machine only.
 #
 # make image; podman compose -f deploy/container/compose.yaml up (or docker compose). HTTP on 4646, 4656 and 4666.
+# The cluster refuses a server that has lost its volume. Then start over with `compose down --volumes`.
 x-node: &node
   image: volstore
   build:
@@ -14,6 +15,8 @@ x-node: &node
   security_opt: ["no-new-privileges:true"]
   environment: &environment
     VOLSTORE_INSECURE_BIND: "true"
+    # The time-outs of `volstore setup`, with which a busy machine elects no leader needlessly.
+    VOLSTORE_RAFT_MULTIPLIER: "2"
     VOLSTORE_SERVERS: "s1=s1:4647,s2=s2:4647,s3=s3:4647"
 
 services:

@@ -9,6 +9,7 @@
 # Then
 #   kubectl -n volstore apply -f deploy/kubernetes/
 # and once, for the first token: curl --cacert ca.pem -X POST https://volstore:4646/v1/acl/bootstrap
+# If a pod loses its disk, follow "A pod that has lost its disk" in docs/install.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -113,6 +114,12 @@ spec:
             - {name: VOLSTORE_ENCRYPTION_KEY_FILE, value: /etc/volstore/own/data.keys}
             - {name: VOLSTORE_TLS_HTTP, value: "true"}
             - {name: VOLSTORE_ACL_ENABLED, value: "true"}
+            # The time-outs of `volstore setup`, with which a busy machine elects no leader needlessly.
+            - {name: VOLSTORE_RAFT_MULTIPLIER, value: "2"}
+          # This Secret exists only while a pod that has lost its disk joins again. Unlike a change of the variables above,
+          # creating it restarts none of the other pods, which the cluster then needs for its majority.
+          envFrom:
+            - secretRef: {name: volstore-join, optional: true}
           # Alive: the process answers. A server without a leader is alive; a restart would not help.
           livenessProbe:
             httpGet: {path: /v1/agent/health/live, port: http, scheme: HTTPS}

@@ -35,7 +35,6 @@ from volstore.client import ClientError, Connection, SyncClient
 from volstore.client.connection import DEFAULT_ADDRESS
 from volstore.common.text import host_and_port
 from volstore.linux.mounts import mountinfo
-from volstore.server.config.config import SETUP_RAFT_MULTIPLIER
 from volstore.server.sample import sample_report
 
 SERVERS = ("s1", "s2", "s3")
@@ -85,7 +84,6 @@ def main() -> int:
             return code
         for name in SERVERS:
             with (folder / f"{name}.toml").open("a") as file:
-                file.write(f"# The time-outs of `volstore setup`.\nraft_multiplier = {SETUP_RAFT_MULTIPLIER}\n")
                 file.write('# As on the Volumes API page, a second register is an error.\nstrict_register = "single"\n')
     settings = [tomllib.loads((folder / f"{name}.toml").read_text()) for name in SERVERS]
     urls = [f"http://{server['http_addr']}" for server in settings]

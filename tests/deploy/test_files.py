@@ -21,11 +21,11 @@ import yaml
 
 from tests.core.attachments.helpers import fleet
 from tests.http.cluster_admin import ONE_NODE
-from tests.http.routes import API
+from tests.http.routes import API, ENDLESS
 from tests.problems import seen
 from volstore.api.attachments import storage, usage
 from volstore.api.health import metrics as health
-from volstore.api.operator.cluster import metrics_route
+from volstore.api.operator.cluster import metrics_route, monitor_route
 from volstore.api.operator.endpoints import operator_routes
 from volstore.api.operator.metrics import Figures, as_text, families
 from volstore.api.unsupported import why_not
@@ -35,11 +35,11 @@ from volstore.core.usage.board import Board
 from volstore.core.usage.storage_board import StorageBoard
 from volstore.http.server.request_metrics import RequestFigures
 from volstore.http.server.router import Router
-from volstore.server.config.config import load
+from volstore.server.config.config import SETUP_RAFT_MULTIPLIER, load
 from volstore.tls.certificates import create_authority
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
-ROUTER = Router((*API, *operator_routes(ONE_NODE), metrics_route(list)), why_not)
+ROUTER = Router((*API, *ENDLESS, *operator_routes(ONE_NODE), metrics_route(list), monitor_route(list, tuple)), why_not)
 YAML = sorted(DEPLOY.rglob("*.yaml"))
 
 
@@ -53,10 +53,11 @@ def test_every_yaml_file_is_read(path: Path) -> None:
 
 
 PATHS = {
-    path.name: sorted(set(re.findall(r"(/v1/[a-z/]+)", path.read_text())))
+    path.name: sorted(set(re.findall(r"(?<!\^)(/v1/[a-z/]+)", path.read_text())))
     for path in DEPLOY.rglob("*")
     if path.is_file() and path.suffix not in (".md", ".png") and "__pycache__" not in path.parts
 }
+"""The paths that each file names, apart from the beginnings of regular expressions."""
 
 
 @pytest.mark.parametrize(("name", "path"), [(name, path) for name, paths in PATHS.items() for path in paths])
@@ -70,7 +71,7 @@ def test_every_path_that_is_named_is_served(name: str, path: str) -> None:
 
 def test_health_checks_are_where_they_are_needed() -> None:
     assert PATHS["haproxy.cfg"] == ["/v1/agent/health/leader", "/v1/agent/health/ready"]
-    assert PATHS["Caddyfile"] == ["/v1/agent/health/ready"]
+    assert [path for path in PATHS["Caddyfile"] if "health" in path] == ["/v1/agent/health/ready"]
     assert "/v1/agent/health/live" in PATHS["Containerfile"]
 
 
@@ -215,6 +216,7 @@ def agrees(environment: dict[str, str], host: str) -> None:
     config, warnings = load(flags, environment, hostname="h")
     assert warnings == []
     assert len(config.servers) == 3
+    assert config.raft_multiplier == SETUP_RAFT_MULTIPLIER
     assert (config.http_advertise, config.raft_advertise) == (f"{host}:4646", f"{host}:4647")
 
 

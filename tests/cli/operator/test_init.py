@@ -79,6 +79,7 @@ async def test_one_more_node_joins_with_a_certificate_of_the_same_authority(
     result = await cli(*more)
     assert result.code == 0, result.stderr
     config = loaded("c/s4/volstore.toml")
+    assert (config.raft_multiplier, loaded("c/s1/volstore.toml").raft_multiplier) == (2, 2)
     assert (config.raft_advertise, config.http_advertise) == ("10.0.0.4:4647", "10.0.0.4:4646")
     assert (config.join, config.tls_http, config.acl_enabled) == (("10.0.0.1:4646",), True, True)
     assert read("c/s4/join.env") == "VOLSTORE_TOKEN=the-secret\n"

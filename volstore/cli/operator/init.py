@@ -22,6 +22,7 @@ from volstore.common import paths
 from volstore.common.private_files import create_private
 from volstore.common.text import bare_token, host_and_port, join_address
 from volstore.formats.toml import toml
+from volstore.server.config.config import SETUP_RAFT_MULTIPLIER
 
 HTTP_PORT, RAFT_PORT = 4646, 4647
 _STEP = 10
@@ -204,8 +205,10 @@ def _toml(settings: Mapping[str, object], region: str) -> str:
     comments = {
         "servers": "The first members, read at the first start only.",
         "join": "Members that an empty data directory makes this server ask to be added.",
+        "raft_multiplier": "Election time-outs with which a busy machine elects no leader needlessly.",
     }
-    return toml(heading, {**settings, **({"region": region} if region != "global" else {})}, comments).decode()
+    common = {"raft_multiplier": SETUP_RAFT_MULTIPLIER, **({"region": region} if region != "global" else {})}
+    return toml(heading, {**settings, **common}, comments).decode()
 
 
 def _write(files: Mapping[Path, str]) -> None:
