@@ -114,6 +114,22 @@ async def test_a_nodes_context_has_the_servers_of_which_its_agent_has_learnt(ser
     assert contexts.in_use({}, {})["address"] == "http://127.0.0.1:1"
 
 
+async def test_a_servers_context_has_the_servers_that_it_has_noted(cli: Cli) -> None:
+    os.mkdir("data")  # noqa: PTH102
+    write("admin-token", "hunter2\n")
+    stored = "https://own:1,https://gone:1,https://b:1"
+    await cli("context", "set", "server-123456", f"-address={stored}", "-ca-cert=ca.pem", "-token=hunter2")
+    assert contexts.in_use({}, {})["address"] == stored
+    write("data/other-servers", "b b:1\nc [fd00::3]:1\n")
+    assert contexts.in_use({}, {})["address"] == "https://own:1,https://b:1,https://[fd00::3]:1,https://gone:1"
+    for damaged in ("b", "b http://b:1\n", "b b:1,http://c:1\n", "\0\0"):
+        write("data/other-servers", damaged)
+        assert contexts.in_use({}, {})["address"] == stored
+    write("data/other-servers", "c c:1\n")
+    await cli("context", "set", "server-123456", "-token=of-another-cluster")
+    assert contexts.in_use({}, {})["address"] == stored
+
+
 async def test_contexts_are_shown_changed_and_forgotten(cli: Cli) -> None:
     await cli("context", "set", "prod", "-address=https://s1:4646", "-ca-cert=ca.pem", "-token=hunter2")
     for command in (["list"], ["list", "-json"], ["show"], ["show", "-output=yaml", "prod"]):

@@ -76,6 +76,7 @@ def setup() -> None:
 @setup.command(
     examples=[
         "volstore setup server",
+        "volstore setup server --strict-register single",
         "volstore setup server --join TOKEN --host 10.0.0.2",
         "volstore setup server --join TOKEN --replicated 50GiB --reset-on-failure",
     ],
@@ -93,6 +94,12 @@ def setup() -> None:
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
     help="For a new cluster: the certificate of an authority whose key you store offline.",
 )
+@click.option(
+    "--strict-register",
+    type=click.Choice(["false", "true", "single"]),
+    help="Whether registering a volume that exists gets status 409: never, always, or if the body is a single volume, "
+    "as on Nomad's API page. [false; with --join, the cluster's value]",
+)
 @_directory
 @_dry_run
 def server(
@@ -101,6 +108,7 @@ def server(
     host: str | None,
     port: int | None,
     ca_cert: Path | None,
+    strict_register: str | None,
     directory: Path | None,
     dry_run: bool,
     plugins: tuple[str, ...],
@@ -111,9 +119,10 @@ def server(
     It gets TLS and access control, and the command line on this machine gets a context with a management token.
     It prints join tokens. Once another machine has joined, tokens for servers come from `volstore setup token create`.
     A server that joins gets the cluster's settings for encryption, backups, audit, revocation, limits and time-outs.
-    On a server, repeat the command with another --host to correct its address.
+    On a server, repeat the command with another --host to correct its address, or with another --strict-register.
 
-    With an option for storage, the machine also becomes a node; see `volstore setup node --help`.
+    With an option for storage, the machine also becomes a node; see `volstore setup node --help`. Without storage,
+    the servers can be a registry alone; see docs/registry.md.
     """
     # These are imported here, because they load the library cryptography, which is slow.
     from volstore.setup.machine import Machine
@@ -122,7 +131,8 @@ def server(
 
     if join is not None and ca_cert is not None:
         raise click.UsageError("--ca-cert is for a new cluster: with --join the token pins the authority")
-    wishes = Wishes(_token(join, "server"), name, None if host is None else _host(host), port, ca_cert)
+    strictness = strict_register == "true" if strict_register in ("false", "true") else strict_register
+    wishes = Wishes(_token(join, "server"), name, None if host is None else _host(host), port, ca_cert, strictness)
     machine = Machine(directory)
     options = _for_other_machines({"plugins", *storage})
     own_node = OwnNode(machine, plugins, storage, options) if options else None

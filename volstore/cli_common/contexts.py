@@ -15,11 +15,12 @@ from typing import Any
 from volstore.cli_common.output import Failed, write_private
 from volstore.client import Connection
 from volstore.client.connection import servers_of
+from volstore.common import other_servers
 
 FIELDS = tuple(Connection.__dataclass_fields__)
 VERSION = 1
 """This is the version of the file's layout. A file that names no version has version 1."""
-_SETTINGS, _NODE_STATE = Path("/etc/volstore"), Path("/var/lib/volstore/node")
+_SETTINGS, _STATE = Path("/etc/volstore"), Path("/var/lib/volstore")
 _LOOPBACK = re.compile(r"http://(localhost|127(\.\d+){3}|\[::1\]):")
 
 
@@ -55,15 +56,23 @@ def in_use(environ: Mapping[str, str], given: Mapping[str, str | None]) -> dict[
 
 
 def with_learnt_servers(context: dict[str, str]) -> dict[str, str]:
-    """If `volstore setup node` has made the context, add the servers of which the node agent has learnt since. The
-    context's own servers may all have been replaced."""
-    folder = Path(context.get("cacert", "")).parent
-    state = _NODE_STATE if folder == _SETTINGS else folder / "node"  # `setup --dir` has everything in one folder.
-    with suppress(OSError, ValueError):  # This machine is no node, or the user may not read the node's files.
-        if folder.is_absolute() and (state / "token").read_text().strip() == context.get("token"):
-            learnt = (state / "servers").read_text().replace(",", " ").split()
-            return context | {"address": ",".join(dict.fromkeys([*context["address"].split(","), *learnt]))}
-    return context
+    """If `volstore setup` has made the context, add the servers of which this machine's server or node agent has learnt
+    since. The context has only the servers of that time, which may be a single one, or may all have been replaced."""
+    folder, token = Path(context.get("cacert", "")).parent, context.get("token")
+    if not folder.is_absolute():
+        return context
+    state = _STATE if folder == _SETTINGS else folder  # `setup --dir` has everything in one folder.
+    learnt: list[str] = []
+    # These files are missing if the machine lacks that role, and only root may read them.
+    with suppress(OSError, ValueError):
+        if (folder / "admin-token").read_text().strip() == token:
+            learnt += [f"https://{address}" for address in other_servers.read(state / "data").values()]
+    with suppress(OSError, ValueError):
+        if (state / "node/token").read_text().strip() == token:
+            learnt += (state / "node/servers").read_text().replace(",", " ").split()
+    # A server's own address comes first. The context's further addresses come last, because they may be outdated.
+    first, *further = context["address"].split(",")
+    return context | {"address": ",".join(dict.fromkeys([first, *learnt, *further]))} if learnt else context
 
 
 def check_destination(name: str, context: Connection, used: Connection) -> str:

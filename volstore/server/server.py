@@ -60,7 +60,7 @@ from volstore.http.auth.audit import AuditLog
 from volstore.http.server.registry import ClusterView, Contact, Heard
 from volstore.http.server.request_metrics import Histogram, sample_delays
 from volstore.http.watch.waiters import Watch
-from volstore.server import gc_policy, logs
+from volstore.server import gc_policy, logs, other_servers
 from volstore.server.cluster_admin import LogAdmin, cluster_view
 from volstore.server.config.config import AgentConfig
 from volstore.server.config.keys import KeysError, backup_keyring, backup_keys, data_keyring, data_keys
@@ -519,6 +519,8 @@ class RunningServer:
             always.append(self.admin.scheduled.run())
         if self._tls is not None:
             always.append(keep_renewed(lambda: (self._reloaded, self._tls), self._use_renewed, self.admin.note_renewal))
+        if self.config.tls_http:
+            always.append(other_servers.keep_noting(self._disk, self._other_members))
         if self._keys.current:
             always.append(self._sharing.run(self._shares_keys))
         for work in always:
@@ -526,6 +528,10 @@ class RunningServer:
         self.admin.begin_joining(self._members)
         self.admin.begin_autopilot()
         return address
+
+    def _other_members(self) -> dict[str, str]:
+        others = (seen for seen in self.log.status().members if seen.member.name != self.config.name)
+        return {seen.member.name: seen.last_meta.get("http", "") for seen in others}
 
     def _shares_keys(self) -> bool:
         """Return whether this server takes part in sharing cluster keys. Once such keys exist it always does, even if

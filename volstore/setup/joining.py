@@ -21,9 +21,10 @@ from cryptography import x509
 from volstore.cli_common import contexts
 from volstore.cli_common.output import Failed, complain, echo
 from volstore.client import ClientError, Connection, HttpError, SyncClient
-from volstore.common import paths
+from volstore.common import other_servers, paths
 from volstore.common.units import format_duration
 from volstore.protocol.join_token import JoinToken
+from volstore.server.config.config import AgentConfig
 from volstore.setup.machine import Machine
 from volstore.tls.certificates import fingerprint, pem_of, read_certificates
 
@@ -36,6 +37,12 @@ from one hour before it was made, so a larger difference would make new certific
 
 def urls(servers: Iterable[str]) -> list[str]:
     return [f"https://{server}" for server in servers]
+
+
+def known_servers(config: AgentConfig) -> list[str]:
+    """List the HTTP addresses of the servers that this machine's server knows, beginning with its own. The setting
+    `join` has only the members at the time of the setup."""
+    return list(dict.fromkeys([config.http_advertise, *other_servers.read(config.data_dir).values(), *config.join]))
 
 
 def check_cluster(machine: Machine, token: JoinToken | None) -> None:

@@ -1,0 +1,22 @@
+"""A server's note of the other servers follows the members, and outlasts what the server forgets at a restart."""
+
+import asyncio
+
+from cluster.storage.disk import RealDisk
+from tests.waiting import eventually
+from volstore.common import other_servers
+from volstore.server import other_servers as noting
+
+
+async def test_the_note_keeps_a_member_that_is_silent_and_drops_one_that_has_left(tmp_path):
+    other_servers.write(tmp_path, {"silent": "a:1", "moved": "b:1", "gone": "c:1"})
+    disk = RealDisk(tmp_path)
+    disk.lock()
+    task = asyncio.create_task(noting.keep_noting(disk, lambda: {"silent": "", "moved": "[::1]:2", "unheard": ""}))
+    try:
+        await eventually(lambda: "gone" not in other_servers.read(tmp_path))
+    finally:
+        task.cancel()
+        await asyncio.wait([task])
+        disk.close()
+    assert other_servers.read(tmp_path) == {"silent": "a:1", "moved": "[::1]:2"}
