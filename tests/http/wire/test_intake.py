@@ -144,6 +144,17 @@ async def test_a_request_behind_a_declined_upgrade_is_answered(api, protocol):
     close(connected)
 
 
+async def test_a_client_that_leaves_before_100_continue_is_no_error(caplog):
+    async def handle(request):
+        request.transport.close()
+        await receive_body(request, 100, 60, None)
+
+    async with bare_connection(handle) as (_, client, admission):
+        client.send(request("PUT", "/", b"{}", b"Expect: 100-continue\r\n")[:-2])
+        await until(lambda: admission.connections == 0)
+    assert not [record for record in caplog.records if record.levelname == "ERROR"]
+
+
 async def test_only_one_of_many_requests_in_a_packet_is_parsed():
     handling = asyncio.Event()
 

@@ -360,6 +360,8 @@ class Connection(web.RequestHandler):
         self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
     ) -> web.StreamResponse:
         """Answer bytes that aiohttp can't parse with our own status and a text of one line."""
+        if isinstance(exc, ConnectionError) and (self.transport is None or self.transport.is_closing()):
+            raise ConnectionError("the client has left")  # aiohttp then ends the connection, and logs no error.
         response = super().handle_error(request, status, exc, message)
         if isinstance(exc, LineTooLong) and exc.args[1] == self.max_line_size:
             status, text = 414, url_too_long(self._limits)
