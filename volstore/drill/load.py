@@ -81,6 +81,10 @@ for ten minutes.
 _ATTEMPTS = 3
 _STALE_EVERY = 0.2
 _HEARTBEAT_EVERY = 3.0
+_OLD_RELEASES = (
+    "servers of 0.6.0 or earlier mishandle late copies of releases, so two checks may fail: upgrade all servers, or "
+    "give the scenario a mix without claim and release"
+)
 
 
 class LoadFailed(Exception):
@@ -165,6 +169,8 @@ class Load:
         with_cas = [kind for kind, weight in self.mix.items() if weight and kind.with_cas]
         if with_cas and (why := await why_no_cas(self._exchange, servers)):
             self._go_without(with_cas, "cas, which needs all servers at a release after 0.6.0", why)
+            if self.mix.get(Kind.RELEASE):
+                self._note(Event(self._now(), "note", _OLD_RELEASES))
         of_claims = [kind for kind, weight in self.mix.items() if weight and kind.of_claims]
         if of_claims and (why := await prepare_claims(self._exchange, servers, seconds)):
             self._go_without(of_claims, "claims", why)

@@ -134,6 +134,8 @@ async def prepare(exchange: Exchange, servers: Sequence[TargetServer], seconds: 
     for start in range(0, filling, _IN_ONE_BODY):
         volumes = [_volume(f"filling-{n}", "") for n in range(start, min(start + _IN_ONE_BODY, filling))]
         bodies.append((f"/v1/volume/csi/filling-{start}?namespace={NAMESPACE}", {"Volumes": volumes}))
+    if filling:  # The node may have gone down meanwhile, because it sends no heartbeats yet.
+        bodies.append((f"/v1/node/{NODE}", report))
     for path, body in bodies:
         answer = await _retry(exchange, servers, "PUT", path, seconds, body)
         if answer.status != 200:
@@ -149,12 +151,13 @@ async def remove_volumes(exchange: Exchange, servers: Sequence[TargetServer], se
     removal is repeated until the namespace is gone.
     """
     loop, end = asyncio.get_running_loop(), math.inf
-    # The claims of a complete allocation end, and later ones are refused. It is removed with its namespace.
+    # The claims of a complete allocation end, and later ones are refused.
     ended = [
         await _retry(exchange, servers, "PUT", _allocation_path(name), seconds, _allocation(name, "complete"))
         for name in ALLOCATIONS
         if (await _retry(exchange, servers, "GET", _allocation_path(name), seconds)).status == 200
     ]
+    ended += [await _retry(exchange, servers, "DELETE", _allocation_path(name), seconds) for name in ALLOCATIONS]
     while True:
         listed = await _retry(exchange, servers, "GET", f"/v1/volumes?type=csi&namespace={NAMESPACE}", seconds)
         if listed.status != 200:
