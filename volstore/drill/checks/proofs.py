@@ -191,8 +191,10 @@ def _round_trips(seen: Sightings, name: str, others: Sequence[str]) -> Iterator[
 
 
 def _slow_link(seen: Sightings, name: str, requests: Sequence[Request]) -> _Found:
-    """Every register at a server crosses that server's links, so none can be faster than their delay."""
-    own = [r for r in requests if (r.node, r.kind, r.outcome, r.repeats) == (name, Kind.REGISTER, Outcome.DONE, None)]
+    """Every write at a server crosses that server's links, so none can be faster than their delay. A repeat or a
+    release may find nothing to do, and doesn't count."""
+    done = (r for r in requests if r.node == name and r.outcome is Outcome.DONE and r.repeats is None)
+    own = [r for r in done if r.kind.writes and r.kind is not Kind.RELEASE]
     before = [r.end - r.start for r in own if r.end < seen.begun]
     during = [r.end - r.start for r in own if seen.done <= r.start and r.end <= seen.healing]
     if len(during) < _FEWEST or not before:
