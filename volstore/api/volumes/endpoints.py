@@ -40,7 +40,6 @@ from volstore.core.volumes.validation import merge_form_refusal
 from volstore.core.wording import with_cure
 from volstore.formats.hcl import volume_file
 from volstore.http import toolkit as http
-from volstore.http.json.replies import WARNING
 from volstore.protocol.volume_facts import FAILOVER
 
 _EMPTY_LIST = b"[]"
@@ -183,7 +182,7 @@ def _warn_of_change(call: http.Call, given: Volume, reply: http.Reply) -> None:
     row = call.service.registry.state.volume(given.namespace, given.id)
     if row is not None and row.create_index < int(reply.headers["X-Nomad-Index"]):
         text = "this volume existed already, and the register has changed it; If-None-Match: * would have refused that"
-        reply.headers = {**reply.headers, WARNING: text}
+        reply.headers = {**reply.headers, http.WARNING: text}
 
 
 async def _register_volumes(call: http.Call, command: RegisterVolumes, facts: FactsByVolume) -> http.Reply:
