@@ -46,7 +46,7 @@ def test_examples_are_taken_as_they_stand(words: str, tmp_path: Path, monkeypatc
     (tmp_path / "nodes.json").touch()
     names = [name for name, (other, _) in ALL.items() if other is command]
     for line in command.examples:
-        own = line.split(" | ")[-1].removeprefix("source <(").removesuffix(")")
+        own = line.split(" | ")[-1].partition(" > ")[0].removeprefix("source <(").removesuffix(")")
         (name,) = [name for name in names if f"{own} ".startswith(f"volstore {name} ")]
         arguments = shlex.split(own)[1 + len(name.split()) :]
         with command.make_context(words, arguments, parent=context.parent):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from tests.core.acl.access import COMMANDS
 from tests.core.machine import volume
 from volstore.core.acl.commands import PutClusterKeys
+from volstore.core.answers import RememberAnswer
 from volstore.core.attachments.commands import ReportAttachments
 from volstore.core.attachments.rows import VolumeState
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
@@ -27,6 +28,7 @@ OF_THE_CLUSTER = {
     ConfirmNodes,
     NoteRecovery,
     PutClusterKeys,
+    RememberAnswer,
 }
 
 

@@ -81,13 +81,9 @@ def apply(
     files, unreadable = files_in(paths)
     given = read_volumes(files, client.connection.namespace)
     with failing("reading volumes"):
-        indexes = _indexes_beside(client, given.keys())
-        if compare_secrets:
-            there = definitions_of_backup(client, backup_key_file)
-        else:
-            # Of the volumes that are in no file, only their existence matters.
-            others: dict[Key, dict[str, Any]] = {key: {} for key in indexes if key not in given}
-            there = others | read_definitions(client, [key for key in indexes if key in given])
+        there, indexes = (
+            definitions_of_backup(client, backup_key_file) if compare_secrets else _as_read(client, given.keys())
+        )
 
     changes = [change(definition, there.get(key), hidden=not compare_secrets) for key, definition in given.items()]
     namespaces = {namespace for namespace, _ in given}
@@ -173,15 +169,17 @@ def _skip(entry: Path, why: str) -> None:
     complain(printable(f"Warning: skipped {entry}: {why}"))
 
 
-def _indexes_beside(client: SyncClient, given: Collection[Key]) -> dict[Key, int]:
-    """Return the ModifyIndex of each volume in the namespaces of the given volumes."""
+def _as_read(client: SyncClient, given: Collection[Key]) -> tuple[dict[Key, dict[str, Any]], dict[Key, int]]:
+    """Read from the server the definition and the ModifyIndex of each given volume. The other volumes in their
+    namespaces are returned too, with empty definitions, because only their existence matters."""
     indexes: dict[Key, int] = {}
     for namespace in sorted({namespace for namespace, _ in given}):
         rows = listed(client, "/v1/volumes", type="csi", namespace=namespace)
         indexes |= {(namespace, row["ID"]): row["ModifyIndex"] for row in rows}
         if not client.of_volstore:
             raise Failed(f"Error: {client.connection.address} is no volstore; register volumes there one by one")
-    return indexes
+    others: dict[Key, dict[str, Any]] = {key: {} for key in indexes if key not in given}
+    return others | read_definitions(client, [key for key in indexes if key in given]), indexes
 
 
 def _show(changes: Sequence[Change], surplus: Sequence[Key]) -> None:
@@ -320,9 +318,10 @@ def _read_wanted(client: SyncClient, wanted: set[str]) -> list[dict[str, Any]]:
 
 def _with_secrets(client: SyncClient, key_file: Path | None, wanted: set[str]) -> list[dict[str, Any]]:
     namespace = _namespace(client)
+    definitions, _ = definitions_of_backup(client, key_file)
     return [
         volume
-        for key, volume in sorted(definitions_of_backup(client, key_file).items())
+        for key, volume in sorted(definitions.items())
         if namespace in ("*", key[0]) and (not wanted or key[1] in wanted)
     ]
 

@@ -110,9 +110,11 @@ def read_volume(client: SyncClient, key: Key) -> dict[str, Any] | None:
     return found
 
 
-def definitions_of_backup(client: SyncClient, key_file: Path | None) -> dict[Key, dict[str, Any]]:
-    """Fetch a backup, and return the definitions of all its volumes. Only a backup has the secrets and mount flags,
-    which reads hide. `key_file` decrypts the backup if necessary. Raises Failed."""
+def definitions_of_backup(
+    client: SyncClient, key_file: Path | None
+) -> tuple[dict[Key, dict[str, Any]], dict[Key, int]]:
+    """Fetch a backup, and return the definition and the ModifyIndex of each of its volumes. Only a backup has the
+    secrets and mount flags, which reads hide. `key_file` decrypts the backup if necessary. Raises Failed."""
     from volstore.cli.backups import NOW, read_state
     from volstore.core.facts.values import facts_of
 
@@ -120,7 +122,9 @@ def definitions_of_backup(client: SyncClient, key_file: Path | None) -> dict[Key
         state = read_state(client, NOW, key_file)
     except Failed as error:
         raise Failed(f"{error.message}; only a backup shows secrets") from None
-    return {(row.namespace, row.id): of_row(row) | for_the_api(facts_of(state, row)) for row in state.newest_volumes()}
+    rows = {(row.namespace, row.id): row for row in state.newest_volumes()}
+    definitions = {key: of_row(row) | for_the_api(facts_of(state, row)) for key, row in rows.items()}
+    return definitions, {key: row.modify_index for key, row in rows.items()}
 
 
 def of_row(row: Volume) -> dict[str, Any]:
