@@ -49,7 +49,8 @@ async def test_strict_register_decides_which_forms_change_a_volume(ready, status
 @pytest.mark.parametrize(("path", "padding"), [(V, 0), ("/v1/volumes", 0), (V, 200_000)])
 async def test_the_refusal_of_a_second_register_says_how_to_change_the_volume(ready, path, padding):
     body = BytesIO(json.dumps(single("silver")).encode() + b" " * padding)
-    status, _, text = await ready.do("PUT", path, data=body)
+    status, headers, text = await ready.do("PUT", path, data=body)
+    assert headers[REASON] == "volume-exists"
     assert (status, "?cas=INDEX" in text, '{"Volumes": [...]}' in text) == (409, True, True)
     assert (await read(ready))[1] == "gold"
 

@@ -87,7 +87,8 @@ def check_merge(state: State, command: Registration, *, as_nomad: bool = False) 
 
 def _exists(volume: volume_rows.Volume, status: int) -> Refusal:
     why = "this request may only create volumes" if status == 412 else STRICT_REGISTER
-    return Refusal(status, f"volume {volume.id} already exists in namespace {short(volume.namespace)}, and {why}")
+    text = f"volume {volume.id} already exists in namespace {short(volume.namespace)}, and {why}"
+    return Refusal(status, text, VOLUME_EXISTS if status == 409 else "")
 
 
 def has_top_level_modes(existing: volume_rows.Volume | None, given: volume_rows.Volume) -> bool:
