@@ -15,6 +15,8 @@ from volstore.cli.volumes import apply
 from volstore.cli_common import contexts
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.rows import WRITE
+from volstore.core.facts.commands import SetFacts
+from volstore.core.facts.values import facts_of
 from volstore.core.legacy.commands import RegisterVolumesV1
 from volstore.core.legacy.fall_backs import ClaimVolumeV3
 from volstore.core.store.levels import KnownMember
@@ -282,11 +284,11 @@ def meanwhile(monkeypatch, registry, command):
     monkeypatch.setattr(apply, "_show", show_and_write)
 
 
-def with_tier(id, tier):
+def with_tier(id, tier, **more):
     def command(registry):
         modes = row(registry, "b").requested_capabilities
         return RegisterVolumes(
-            (Volume(id, plugin_id="plugin-id1", requested_capabilities=modes, context={"tier": tier}),)
+            (Volume(id, plugin_id="plugin-id1", requested_capabilities=modes, context={"tier": tier}, **more),)
         )
 
     return command
@@ -316,6 +318,32 @@ async def test_neither_a_claim_nor_a_second_run_with_the_same_file_makes_it_fail
     meanwhile(monkeypatch, registry, command)
     done = await cli("volume", "apply", "v.hcl")
     assert (done.code, done.stderr, row(registry, "a").context) == (0, "", {"tier": "mine"})
+
+
+@pytest.mark.parametrize("flags", [(), ("--secrets",)])
+@pytest.mark.parametrize(
+    ("line", "name", "theirs"),
+    [("protected = false", "protected", "true"), ('failover = "automatic"', "failover", "manual")],
+)
+async def test_it_undoes_no_fact_that_was_set_meanwhile(registry, cli, monkeypatch, line, name, theirs, flags):
+    write("v.hcl", block("a", line))
+    await cli("volume", "apply", "v.hcl")
+    write("v.hcl", block("a", f'{line}\ncontext = {{ tier = "mine" }}'))
+    meanwhile(monkeypatch, registry, lambda _: SetFacts("default", "a", {name: theirs}))
+    assert (await cli("volume", "apply", "v.hcl", *flags)).code == 0
+    assert (row(registry, "a").context, facts_of(registry.state, row(registry, "a"))) == (
+        {"tier": "mine"},
+        {name: theirs},
+    )
+
+
+async def test_when_it_compares_secrets_it_overwrites_none_that_were_added_meanwhile(registry, cli, monkeypatch):
+    write("v.hcl", block("a", 'context = { tier = "gold" }') + block("b"))
+    await cli("volume", "apply", "v.hcl")
+    write("v.hcl", block("a", SECRET))
+    meanwhile(monkeypatch, registry, with_tier("a", "gold", secrets={"key": "theirs"}))
+    done = await cli("volume", "apply", "v.hcl", "--secrets")
+    assert (done.code, row(registry, "a").secrets) == (1, {"key": "theirs"})
 
 
 async def test_it_prunes_no_volume_that_was_changed_meanwhile(registry, cli, monkeypatch):

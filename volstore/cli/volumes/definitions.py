@@ -208,6 +208,11 @@ def change(given: dict[str, Any], there: dict[str, Any] | None, *, hidden: bool)
     if there is None:
         return Change(key, CREATED, _with_top_level_modes(given) if top_level else given, [])
     body = {**{name: there[name] for name in _GIVEN_AGAIN if name in there}, **given}
+    # A command such as `volume protect` doesn't move the index that `cas` compares. So a fact that is as the file wants
+    # it isn't sent, because that could undo such a command.
+    for name in (fact.api_name for fact in FACTS if not fact.of_disk):
+        if name in body and body[name] == there.get(name):
+            del body[name]
     if "MountOptions" in there:
         body["MountOptions"] = there["MountOptions"] | given.get("MountOptions", {})
     least, capacity = given.get("RequestedCapacityMin", 0), there.get("Capacity", 0)

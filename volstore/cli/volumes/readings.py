@@ -49,6 +49,8 @@ class Readings:
 
         Nothing is undone if only a claim has moved the index, or if the other writer has applied the same file.
         """
+        if not self._hidden and "Secrets" in planned.body:
+            return None  # The secrets were compared, but a read can't show that they are still the same.
         key = planned.key
         self._reads[key] += 1
         if self._reads[key] > _MOST_READS or (volume := read_volume(client, key)) is None:
