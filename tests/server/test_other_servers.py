@@ -20,3 +20,8 @@ async def test_the_note_keeps_a_member_that_is_silent_and_drops_one_that_has_lef
         await asyncio.wait([task])
         disk.close()
     assert other_servers.read(tmp_path) == {"silent": "a:1", "moved": "[::1]:2"}
+
+
+def test_a_damaged_line_hides_no_other_server(tmp_path):
+    (tmp_path / other_servers.FILE).write_bytes(b"s2 a:1\n\n\xff\xfe x\ns3 no-port\ns4 b:1\r\ns5")
+    assert other_servers.read(tmp_path) == {"s2": "a:1", "s4": "b:1"}

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from volstore.common.private_files import replace_private
@@ -17,13 +18,15 @@ FILE = "other-servers"
 
 
 def read(data_dir: Path) -> dict[str, str]:
-    """Return the addresses by name. They are only hints, so a missing or damaged file counts as empty."""
-    try:
-        # Root reads this file in a folder of the server's user, and so follows no link.
-        with os.fdopen(os.open(data_dir / FILE, os.O_RDONLY | os.O_NOFOLLOW), encoding="utf-8") as file:
-            return {name: join_address(*host_and_port(address)) for name, address in map(str.split, file)}
-    except (OSError, ValueError):
-        return {}
+    """Return the addresses by name. They are only hints, so a missing file or a damaged line is passed over."""
+    found = {}
+    # Root reads this file in a folder of the server's user, and so follows no link.
+    with suppress(OSError), os.fdopen(os.open(data_dir / FILE, os.O_RDONLY | os.O_NOFOLLOW), "rb") as file:
+        for line in file:
+            with suppress(ValueError):
+                name, address = line.decode().split()
+                found[name] = join_address(*host_and_port(address))
+    return found
 
 
 def write(data_dir: Path, addresses: Mapping[str, str]) -> None:
