@@ -265,6 +265,8 @@ def test_caddy_shortens_long_blocking_queries_and_lets_a_slow_request_be_quiet(s
             log = asyncio.create_task(clients.ask("GET", f"{url}/agent/monitor?log_level=error"))
             quiet = asyncio.create_task(asyncio.wait([log], timeout=LONGEST_WAIT))
             listing = f'{url}/volumes?type=csi&filter=ID == "watched" and Name != "a%26b"&index={index}'
+            with pytest.raises(aiohttp.ClientResponseError, match=r"^400,"):
+                await clients.ask("GET", f"{listing}&wait=30")
             queries = [asyncio.create_task(clients.ask("GET", listing + wait)) for wait in ("", "&wait=1m", "&wait=1s")]
             done, _ = await asyncio.wait(queries, return_when=asyncio.FIRST_COMPLETED)
             assert done == {queries[2]}
