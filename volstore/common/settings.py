@@ -182,7 +182,8 @@ def _file_text(setting: Setting, value: object, source: str) -> str | list[str]:
         expected = "a whole number" if counts else 'a whole number of bytes or a string like "4MiB"'
     else:
         expected = 'a string like "50ms"' if setting.metavar == "DURATION" else "a string"
-    raise ConfigError(f"{setting.name} ({source}): expected {expected}, got {_toml_type(value)}")
+    got = f"the string {value!r}" if setting.words and isinstance(value, str) else _toml_type(value)
+    raise ConfigError(f"{setting.name} ({source}): expected {expected}, got {got}")
 
 
 def _toml_type(value: object) -> str:

@@ -347,6 +347,8 @@ def test_tls_is_set_whole_or_not_at_all(environ: dict[str, str], expected: str) 
 def test_a_switch_is_a_boolean_in_the_file() -> None:
     with pytest.raises(ConfigError, match="expected true or false, got a string"):
         load({"data_dir": "d"}, {}, hostname="h", config_file=file('"true"', "tls_http"))
+    with pytest.raises(ConfigError, match="""expected true or false or "single", got the string 'Single'"""):
+        load({"data_dir": "d"}, {}, hostname="h", config_file=file('"Single"', "strict_register"))
 
 
 @pytest.mark.parametrize("address", ["0.0.0.0:1", "10.0.0.1:1", "[::]:1", "host1:1", "[fe80::1%eth0]:1"])
