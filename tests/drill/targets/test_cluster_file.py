@@ -121,6 +121,7 @@ NODE = '[[nodes]]\nname = "s1"\nurl = "http://10.0.0.1:4646"\n'
         (NODE + "[faults.kill]\ndo = 'x {}'", "faults.kill.do: no placeholder {}; there are delay_ms, "),
         (NODE + "[faults.kill]\ndo = 'x {'", "write {{ for a literal brace"),
         (NODE + '[faults.kill]\ndo = "it\'s"', "can't be read: No closing quotation"),
+        (NODE + "[faults.kill]\ndo = 'x'\nheal = 'y\xa0z'", "faults.kill.heal: 'y\\xa0z' has a no-break space"),
         (NODE + "[faults.kill]\ndo = ''", "faults.kill.do: an empty command"),
         (NODE + "[faults.kill]\ndo = 'x'\nheal = ['y', '']", "faults.kill.heal: an empty command"),
         (NODE + "[nodes.faults.pause]\ndo = 'x {y}'", "nodes.s1.faults.pause.do: no placeholder {y}"),

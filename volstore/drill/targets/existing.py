@@ -197,6 +197,8 @@ def _check_command(where: str, command: str, values: Mapping[str, str]) -> None:
         raise TargetError(f"{where}: {command!r} can't be read: {error}; write {{{{ for a literal brace") from None
     if not words:
         raise TargetError(f"{where}: an empty command: leave the key out, or write a command")
+    if len(shlex.split(command.replace("\xa0", " "))) > len(words):
+        raise TargetError(f"{where}: {command!r} has a no-break space (U+00A0) between words; write a plain space")
     for name in named:
         if name not in values:
             meant = did_you_mean(name, values)
