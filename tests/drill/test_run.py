@@ -102,6 +102,31 @@ async def test_a_drill_that_is_cancelled_while_it_heals_heals_and_stops_all_the_
     assert target.done[-1] == "stop"
 
 
+async def test_a_heal_that_does_nothing_fails_the_drill_and_is_named(tmp_path: Path, monkeypatch) -> None:
+    class Idle(Watched):
+        async def heal(self, fault: Fault) -> None:
+            monkeypatch.setattr("volstore.drill.run.WHOLE_WITHIN", 0.0)
+
+        def plan(self, fault: Fault) -> list[str]:
+            return ["stop it", "then, to heal:", "true"]
+
+    async def no_finals(*_: object) -> list[object]:
+        return []
+
+    monkeypatch.setattr("volstore.drill.run.read_finals", no_finals)  # It would wait long for the dead server.
+    target, kill = Idle(tmp_path), Step(FaultKind.KILL, "s1", 0.1)
+    result = await rehearse(scenario(kill, kill), target, 1, Progress(None, ""))
+    assert result.checks[-1].detail == "no further step was taken after kill of s1, which left the cluster unhealthy"
+    (check,) = (check for check in result.checks if check.name == "The cluster becomes healthy again")
+    assert (check.passed, check.detail) == (False, "after kill of s1: s1 does not answer")
+    assert check.history == [
+        "kill of s1 may not be healed yet; check its commands:",
+        "  stop it",
+        "  then, to heal:",
+        "  true",
+    ]
+
+
 async def test_a_node_that_cannot_start_is_told_with_its_log(tmp_path: Path) -> None:
     target = LocalTarget(1, tmp_path, settings={"heartbeat_interval": "10s"}, own_network=False)
     with pytest.raises(TargetError, match=r"s1 could not be started: .*see the end of .*s1\.log"):

@@ -95,12 +95,13 @@ def _wrong(name: str, said: dict[str, Any], least: int, names: set[str]) -> list
 class Recovery:
     """The seconds from the healing of a fault until the cluster was healthy.
 
-    If it never was, `wrong` says what stayed wrong.
+    If it never was, `wrong` says what stayed wrong. `plan` has the commands that made and healed the fault.
     """
 
     fault: str
     seconds: float
     wrong: str = ""
+    plan: Sequence[str] = ()
 
 
 def conclude(
@@ -157,9 +158,12 @@ def conclude(
 def healthy_again(recoveries: Sequence[Recovery]) -> Check:
     """Check that the cluster became healthy after each healed fault."""
     name = "The cluster becomes healthy again"
-    failed = [f"after {recovery.fault}: {recovery.wrong}" for recovery in recoveries if recovery.wrong]
-    if failed:
-        return Check(name, False, "; ".join(failed))
+    if failed := [recovery for recovery in recoveries if recovery.wrong]:
+        history = []
+        for one in failed:
+            history.append(f"{one.fault} may not be healed yet; check its commands:")
+            history += [f"  {line}" for line in one.plan]
+        return Check(name, False, "; ".join(f"after {one.fault}: {one.wrong}" for one in failed), history)
     slowest = max((recovery.seconds for recovery in recoveries), default=0.0)
     return Check(name, True, f"after each of {len(recoveries)} faults, at most {slowest:.1f} s later")
 
@@ -387,9 +391,11 @@ class _Drill:
 
     def _must_be_as_planned(self) -> None:
         """Raises TargetError after a refuted fault, because a command that strikes another server could break the
-        majority the next time."""
+        majority the next time. A fault that wasn't healed ends the drill too."""
         if refuted := [proof.fault for proof in self._proofs if proof.verdict is Verdict.REFUTED]:
             raise TargetError(f"no further step was taken after {refuted[0]}, which didn't happen as planned")
+        if unhealed := [recovery.fault for recovery in self._recoveries if recovery.wrong]:
+            raise TargetError(f"no further step was taken after {unhealed[0]}, which left the cluster unhealthy")
 
     def _silent(self) -> set[str]:
         return {name for standing in self._standing if standing.fault.kind.silences for name in standing.fault.nodes}
@@ -440,7 +446,7 @@ class _Drill:
         left = [server for server in self.target.nodes if server.name not in broken]
         wrong = await wait_until_healthy(self._exchange, left, WHOLE_WITHIN)
         took = self.now() - healed
-        self._recoveries.append(Recovery(str(fault), took, wrong))
+        self._recoveries.append(Recovery(str(fault), took, wrong, self.target.plan(fault)))
         self._happened(Event(self.now(), "note", wrong or f"the cluster is healthy again after {took:.1f} s"))
         for name in names:
             if name not in broken:
