@@ -169,7 +169,7 @@ def using(*places: Place, also: Callable[[Container], bool] | None = None) -> li
             found.append(container)
             continue
         sources, mounts = _sources(container.members[0][1]), _mounts(container)
-        if any(_uses(place, container.began, sources, mounts, table) for place in places):
+        if any(_uses(container, place, sources, mounts, table) for place in places):
             found.append(container)
     return found
 
@@ -177,7 +177,7 @@ def using(*places: Place, also: Callable[[Container], bool] | None = None) -> li
 def mounts_of(container: Running, places: Collection[Place]) -> list[Mount]:
     """Return a container's mounts of the places' volumes, however it has got them, for example by a volume's name."""
     mounts = _mounts(container)
-    return [mount for place in places for mount in _own_mounts_of(place, mounts)]
+    return [mount for place in places for mount in _own_mounts_of(container, place, mounts)]
 
 
 def points_on_host(container: Running, places: Collection[Place]) -> set[str]:
@@ -225,12 +225,12 @@ def _mounts(container: Running) -> list[Mount]:
     return []
 
 
-def _uses(place: Place, began: int, sources: list[str], mounts: list[Mount], table: MountTable) -> bool:
-    """Return whether a container that started at `began` uses the place. `table` has the host's mounts."""
-    is_new = began >= place.since
+def _uses(container: Running, place: Place, sources: list[str], mounts: list[Mount], table: MountTable) -> bool:
+    """Return whether a container with these mounts uses the place. `table` has the host's mounts."""
+    is_new = container.began >= place.since
     if any(_is_in(source, place.directory) for source in sources):
         return is_new or not place.is_shared
-    shown = _own_mounts_of(place, mounts)
+    shown = _own_mounts_of(container, place, mounts)
     if not shown or not is_new:
         return False
     # The volume's other users have it through another mount on the host: the plugin, a monitor that sees all of the
@@ -247,10 +247,34 @@ def _uses(place: Place, began: int, sources: list[str], mounts: list[Mount], tab
     )
 
 
-def _own_mounts_of(place: Place, mounts: list[Mount]) -> list[Mount]:
-    """A mount below a propagating mount is left out, because the kernel removes it together with the host's mount."""
-    propagating = {mount.id for mount in mounts if mount.point != "/" and (mount.shared or mount.slave)}
-    return [mount for mount in mounts if _shows(mount, place) and mount.parent not in propagating]
+def _own_mounts_of(container: Running, place: Place, mounts: list[Mount]) -> list[Mount]:
+    """Return those of a container's mounts that show the place, without those that follow a mount of the host, because
+    the kernel removes such a mount together with the host's.
+
+    A mount follows if its parent propagates, and the host has the same mount on the same directory. The parent alone
+    doesn't tell: an engine's volumes propagate too, and what the engine binds into them is the container's own.
+    """
+    shown = [mount for mount in mounts if _shows(mount, place)]
+    nested = _seats(shown, (mount for mount in mounts if mount.point != "/" and (mount.shared or mount.slave)))
+    if not nested:
+        return shown
+    table = mountinfo.read()
+    on_host = set(_seats((mount for mount in table if _shows(mount, place)), table).values())
+    own = [mount for mount in shown if nested.get(mount) not in on_host]
+    # A mount that the host has removed between the two readings has left the container too.
+    left = nested.keys() - _mounts(container) if nested.keys() & own else ()
+    return [mount for mount in own if mount not in left]
+
+
+def _seats(mounts: Iterable[Mount], parents: Iterable[Mount]) -> dict[Mount, tuple[tuple[str, str], str, Path]]:
+    """Return for each mount that lies on one of `parents` its origin, and the device and the directory that it covers.
+    These are the same in all namespaces."""
+    by_id = {parent.id: parent for parent in parents}
+    return {
+        mount: (mount.origin, parent.device, Path(parent.root, mount.point.removeprefix(parent.point).lstrip("/")))
+        for mount in mounts
+        if (parent := by_id.get(mount.parent))
+    }
 
 
 def _shows(mount: Mount, place: Place) -> bool:
