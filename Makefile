@@ -152,6 +152,7 @@ nightly: $(READY)
 	$(BIN)/python -m pytest -n auto --part nightly
 	$(BIN)/volstore drill gauntlet --minutes 20
 	$(BIN)/python -m tests.simulation --seeds 5000 --jobs $(or $(JOBS),1)
+	$(BIN)/python -m tests.simulation --reads --seeds 2000 --jobs $(or $(JOBS),1)
 	$(BIN)/python -m tests.simulation --minutes 5 --jobs $(or $(JOBS),1)
 	$(BIN)/python -m tests.simulation.replicas --faults 3 --moves
 	$(BIN)/python -m tests.simulation.replicas --faults 2 --slow-rounds

@@ -128,7 +128,7 @@ class Inbox:
         def answer(index: int | None) -> None:
             self._host.send(peer, ["read", frame[1], index])
 
-        self._host.engine.read(self._host.loop.time(), answer)
+        self._host.engine.read_for(self._host.loop.time(), peer, answer)
 
     def _on_ask(self, peer: str, frame: Frame) -> None:
         self._host.send(peer, ["told", frame[1], self._questions.answer_here(frame[2])])

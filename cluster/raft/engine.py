@@ -394,6 +394,22 @@ class Leadership:
         self._reads.ask(answer)
         self._serve_reads()
 
+    def read_for(self, peer: str, answer: Answer) -> None:
+        """Find the read index for reads that wait on `peer`. No round is needed if the two members are a majority.
+
+        INTERNALS.md, "Why a follower's question can replace a round", says why that is safe.
+        """
+        engine = self._engine
+        if engine.leads and engine.commit_index >= self.first_index and self._is_majority_with(peer):
+            answer(engine.commit_index)
+            self.tell_commit((peer,))  # The reads wait until `peer` has applied that index.
+        else:
+            self.read(answer)
+
+    def _is_majority_with(self, peer: str) -> bool:
+        voters = self._engine.configuration.voters
+        return (self._engine.name in voters) + (peer in voters) >= majority(len(voters))
+
     def _serve_reads(self) -> None:
         engine = self._engine
         if not engine.leads:
@@ -511,6 +527,7 @@ class Engine:
 
     @property
     def leader(self) -> str | None:
+        """The leader of this member's term, if it is known. Reads rely on it never being an earlier term's leader."""
         return self.raft.leader
 
     @property
@@ -595,6 +612,11 @@ class Engine:
         """
         self.now = now
         self._leadership.read(answer)
+
+    def read_for(self, now: float, peer: str, answer: Answer) -> None:
+        """As `read`, for another member. `peer` must have asked this member as its `leader`, after its reads began."""
+        self.now = now
+        self._leadership.read_for(peer, answer)
 
     def peers_changed(self, now: float, connected: Collection[str]) -> None:
         self.now = now

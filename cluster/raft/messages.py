@@ -91,7 +91,8 @@ KINDS: dict[Any, Kind] = RAFT | {
     "no": _kind(_pairs, pairs=list, reason=str),
     # The leader has received this member's answer to `round`, and reports its commit index (`cluster.member.reads`).
     "seen": _kind(term=int, round=int, commit_index=int),
-    # A request for a read index, and its answer. An index of None means "not known, ask again".
+    # A request for a read index, and its answer. An index of None means "not known, ask again". The request must go
+    # only to the leader of the sender's term, which counts the sender towards its majority (`Leadership.read_for`).
     "read?": _kind(number=int),
     "read": _kind(number=int, index=(int, _NONE)),
     # A question to the leader's application, and its answer. An answer of None means "not yet, ask again".

@@ -7,6 +7,8 @@ import sys
 import time
 
 from tests.simulation.hunt import hunt, replay, until
+from tests.simulation.reads import draw_reads
+from tests.simulation.run import draw_plan
 
 
 def main() -> int:
@@ -17,12 +19,14 @@ def main() -> int:
     what.add_argument("--minutes", type=float, metavar="M", help="run random seeds for so long")
     parser.add_argument("--first", type=int, default=1, help="the first of --seeds (default 1)")
     parser.add_argument("--jobs", type=int, default=1, help="processes (default 1)")
+    parser.add_argument("--reads", action="store_true", help="short runs with many reads, elections and new members")
     asked = parser.parse_args()
+    draw = draw_reads if asked.reads else draw_plan
     if asked.seed is not None:
-        return replay(asked.seed)
+        return replay(draw, asked.seed)
     if asked.seeds is not None:
-        return hunt(range(asked.first, asked.first + asked.seeds), asked.jobs)
-    return hunt(until(time.perf_counter() + 60 * asked.minutes), asked.jobs)
+        return hunt(draw, range(asked.first, asked.first + asked.seeds), asked.jobs)
+    return hunt(draw, until(time.perf_counter() + 60 * asked.minutes), asked.jobs)
 
 
 if __name__ == "__main__":

@@ -142,6 +142,7 @@ def read_without_round(patch: Patch) -> None:
         answer(self.commit_index)
 
     patch.setattr(Engine, "read", read)
+    patch.setattr(Engine, "read_for", lambda self, now, _peer, answer: read(self, now, answer))
 
 
 def apply_again(patch: Patch) -> None:

@@ -5,17 +5,20 @@ from __future__ import annotations
 import multiprocessing
 import sys
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from itertools import count, islice, takewhile
 from random import SystemRandom
 
-from tests.simulation.run import Result, draw_plan, run
+from tests.simulation.run import Plan, Result, run
 from tests.simulation.shrink import shrink
 
+Draw = Callable[[int], Plan]
 
-def _one(seed: int) -> tuple[int, Result, float]:
+
+def _one(draw: Draw, seed: int) -> tuple[int, Result, float]:
     began = time.process_time()
-    result = run(draw_plan(seed))
+    result = run(draw(seed))
     return seed, result, time.process_time() - began
 
 
@@ -32,12 +35,12 @@ def _report(seed: int, result: Result) -> None:
     _say(f"  {len(result.plan.faults)} faults, of which these {len(small.faults)} are enough:")
     for fault in small.faults:
         _say(f"  {fault}")
-    _say(f"  replay with: python -m tests.simulation --seed {seed}")
+    _say(f"  replay with: python -m tests.simulation {'--reads ' if result.plan.scenario else ''}--seed {seed}")
 
 
-def replay(seed: int) -> int:
+def replay(draw: Draw, seed: int) -> int:
     """Write the trace of one seed; 1 when it fails."""
-    result = run(draw_plan(seed), trace=True)
+    result = run(draw(seed), trace=True)
     for line in result.trace:
         _say(line)
     if result.violation is None:
@@ -47,24 +50,25 @@ def replay(seed: int) -> int:
     return 1
 
 
-def _run_all(seeds: Iterable[int], jobs: int) -> Iterator[tuple[int, Result, float]]:
+def _run_all(draw: Draw, seeds: Iterable[int], jobs: int) -> Iterator[tuple[int, Result, float]]:
+    one = partial(_one, draw)
     if jobs == 1:
-        yield from map(_one, seeds)
+        yield from map(one, seeds)
         return
     # Spawn new processes: each run must depend on its seed alone.
     waiting = iter(seeds)
     with multiprocessing.get_context("spawn").Pool(jobs) as pool:
         # In portions: the pool would otherwise draw all seeds at once, and there may be no end to them.
         while portion := list(islice(waiting, 16 * jobs)):
-            yield from pool.imap_unordered(_one, portion)
+            yield from pool.imap_unordered(one, portion)
 
 
-def hunt(seeds: Iterable[int], jobs: int) -> int:
+def hunt(draw: Draw, seeds: Iterable[int], jobs: int) -> int:
     """Run them all, report what fails and how fast it went; 1 when any failed."""
     began = time.perf_counter()
     runs = failed = answered = 0
     simulated = worked = 0.0
-    for seed, result, seconds in _run_all(seeds, jobs):
+    for seed, result, seconds in _run_all(draw, seeds, jobs):
         runs += 1
         simulated += result.seconds
         answered += result.answered

@@ -94,6 +94,8 @@ class Observer:
             self.majorities.sent(server, peer, frame)
             if frame[0] == "vote?":
                 self._check_candidacy(server, frame)
+            if frame[0] == "read?":
+                self._check_question(server, node, peer)
             if frame[0] == "app":
                 self._check_window(server, node, peer)
             if frame[0] == "snapack" and frame[4] and node.applier.index < frame[2]:
@@ -299,6 +301,11 @@ class Observer:
         progress = node.engine.progress.get(peer)
         if progress is not None and len(progress.unacknowledged) > WINDOW:
             self._violated("bounded", f"{server.name} has {len(progress.unacknowledged)} messages under way to {peer}")
+
+    def _check_question(self, server: Server, node: LocalMember, peer: str) -> None:
+        """A leader counts whoever asks it for a read index as a member that hasn't voted in a later term."""
+        if self._leaders.get(term := node.engine.term) != peer:
+            self._violated("asks its term's leader", f"{server.name} asks {peer} for a read index in term {term}")
 
     def _check_candidacy(self, server: Server, frame: Frame) -> None:
         """A leader that steps down waits for an election time-out before it stands again, unless it is asked to."""

@@ -32,6 +32,8 @@ class Plan:
     settings: Settings
     faults: tuple[Fault, ...]
     seconds: float
+    scenario: Callable[[World, Plan], Result] | None = None
+    """Replaces the usual clients, faults and recovery (`reads.py`)."""
 
     def shortened(self, seconds: float) -> Plan:
         """The same until then, when faults stop; whole where it isn't that long."""
@@ -133,7 +135,7 @@ def _run(plan: Plan, patch: pytest.MonkeyPatch, *, trace: bool) -> Result:
     if plan.settings.shares_keys:
         world.keys.follow_the_seed(patch)
     try:
-        return _lived(world, plan)
+        return (plan.scenario or _lived)(world, plan)
     finally:
         for server in world.servers.values():
             if server.loop is not None:

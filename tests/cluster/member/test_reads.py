@@ -45,6 +45,16 @@ async def test_a_read_that_has_waited_takes_the_round_of_a_later_read_only(three
         await log.read_barrier(ReadMode.LINEARIZABLE, later(0.05), began=after)
 
 
+async def test_a_read_on_a_follower_costs_the_leader_no_round(three: Members) -> None:
+    leader = await three.led()
+    follower = next(log for log in three.logs.values() if log is not leader)
+    await three.propose(leader.options.name, b"x")
+    rounds = leader._local.engine._leadership._reads
+    before = rounds._round
+    await follower.read_barrier(ReadMode.LINEARIZABLE, later(20))
+    assert (three.machines[follower.options.name].items, rounds._round) == ([b"x"], before)
+
+
 async def test_reads_that_gave_up_without_a_leader_are_forgotten(three: Members) -> None:
     leader = await three.led()
     await three.stop(*[name for name in three.logs if name != leader.options.name])
