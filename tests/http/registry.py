@@ -23,7 +23,7 @@ from volstore.http.watch.waiters import MAX_WAITERS, Watch
 from volstore.server.leader.duties import Leading, hear
 from volstore.server.leader.heartbeats import Heartbeats, HeartbeatSettings
 from volstore.server.leader.timekeeping import LogClock
-from volstore.server.server import WatchedFsm
+from volstore.server.watched_fsm import WatchedFsm
 
 SERVER = ServerView(
     name="server1",

@@ -1,4 +1,7 @@
-"""One running server: connects `cluster`'s log with `volstore`'s registry and its HTTP API."""
+"""One running server: connects `cluster`'s log with `volstore`'s registry and its HTTP API.
+
+Each write passes `RunningServer.submit`, and each read passes `RunningServer.barrier`.
+"""
 
 from __future__ import annotations
 
@@ -14,12 +17,11 @@ from itertools import chain
 import structlog
 from prometheus_client.core import Metric
 
-from cluster.api import Applied, Captured, LogError, NotApplied, ReadMode, Role
+from cluster.api import Applied, LogError, NotApplied, ReadMode, Role
 from cluster.api import NoLeader as LogHasNoLeader
 from cluster.log import ReplicatedLog
 from cluster.net.tcp import TcpNetwork, cannot_listen
 from cluster.ports import Disk
-from cluster.storage import identity, snapshots
 from cluster.storage.disk import RealDisk
 from cluster.storage.disk_decorators import TimedDisk
 from cluster.storage.kept import KeepingDisk
@@ -48,7 +50,6 @@ from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.codec import Stamped
 from volstore.core.commands import DECLARATIONS, Command, known_form, level_of
 from volstore.core.events import Event
-from volstore.core.fsm import Fsm
 from volstore.core.problem import Problem
 from volstore.core.state import State
 from volstore.core.store.errors import NoLeader, NotKnownToAll, Overloaded
@@ -59,7 +60,6 @@ from volstore.core.usage.storage_board import StorageBoard
 from volstore.http.auth.audit import AuditLog
 from volstore.http.server.registry import ClusterView, Contact, Heard
 from volstore.http.server.request_metrics import Histogram, sample_delays
-from volstore.http.watch.waiters import Watch
 from volstore.server import gc_policy, logs, other_servers
 from volstore.server.cluster_admin import LogAdmin, cluster_view
 from volstore.server.config.config import AgentConfig
@@ -75,6 +75,7 @@ from volstore.server.config.tls import (
     tls_of,
     warn_of_expiry,
 )
+from volstore.server.data_directory import keep_snapshot, watch_directory
 from volstore.server.leader import status_sharing, usage_sharing
 from volstore.server.leader.cluster_keys import KeySharing
 from volstore.server.leader.duties import Leading, hear
@@ -86,126 +87,16 @@ from volstore.server.notify.notifier import Notifier
 from volstore.server.renewal import keep_renewed
 from volstore.server.retention import Retention
 from volstore.server.sample import PLUGIN_ID, sample_nodes
+from volstore.server.watched_fsm import WatchedFsm
 from volstore.tls.certificates import fingerprint
-
-# The server watches its data directory, because somebody may remove it, or a file in it, while the server runs.
-
-
-LOOK_EVERY = 2.0
-"""The data directory is checked at this interval, in seconds."""
-_AGAIN_AFTER = 30.0
-"""If a replacement for a removed snapshot couldn't be written, the next try comes after so many seconds."""
-
-_log = structlog.get_logger("volstore.agent")
-
-
-async def watch_directory(disk: RealDisk, failed: Callable[[BaseException], None]) -> None:
-    """Call `failed` as soon as this server's lock file, identity or log has been removed. Later writes would be lost,
-    or would conflict with another process."""
-    while True:
-        await asyncio.sleep(LOOK_EVERY)
-        try:
-            await disk.run(disk.check_lock)
-            await disk.run(lambda: disk.check_files(identity.FILE))
-        except FileNotFoundError as error:
-            failed(LogError(f"{error.strerror}: {error.filename}"))
-            return
-        except OSError:
-            continue  # The log itself handles a failing disk.
-
-
-async def keep_snapshot(disk: RealDisk, log: ReplicatedLog) -> None:
-    """Write a new snapshot if somebody removed the newest one. Without it the server couldn't start again."""
-    while True:
-        await asyncio.sleep(LOOK_EVERY)
-        try:
-            # Read the log's index before listing the files. A snapshot is on the disk before the log names it, so in
-            # this order a new snapshot never looks missing.
-            if log.status().snapshot_index > await disk.run(lambda: _newest_snapshot(disk)):
-                # Write nothing into a directory that this process doesn't own any more.
-                await disk.run(disk.check_lock)
-                _log.warning("snapshot_was_removed")
-                await disk.run(lambda: disk.make_folder(snapshots.FOLDER))
-                await disk.run(disk.sync_folder)
-                await log.compact()
-        except (OSError, LogError) as error:
-            _log.warning("snapshot_not_kept", reason=str(error))
-            await asyncio.sleep(_AGAIN_AFTER)
-
-
-def _newest_snapshot(disk: RealDisk) -> int:
-    """Return the log index of the newest snapshot: 0 if there is none, and -1 if even their folder is gone."""
-    if snapshots.FOLDER not in disk.list():
-        return -1
-    indexes = (name.partition("-")[0] for name in disk.list(snapshots.FOLDER) if name.endswith(".snap"))
-    return max((int(index) for index in indexes if index.isdecimal()), default=0)
-
-
-# The state machine as the log sees it. It applies each command, times it, and wakes the queries that it concerns.
-
-
-class WatchedFsm:
-    """Wraps the registry's state machine as a `cluster.api.StateMachine`, and tells the rest of the server of changes.
-
-    `applied` is called with the events of each command. `replaced` is called with the old state when a snapshot or a
-    backup replaces it. `clock` is kept in step with log time, and `events` buffers the changes for event streams.
-    """
-
-    def __init__(self, watch: Watch, clock: LogClock, events: EventBuffer) -> None:
-        self.fsm = Fsm()
-        self.clock = clock
-        self.applies = Histogram()
-        self.applied: Callable[[Iterable[Event]], None] = lambda events: None
-        self.replaced: Callable[[State], None] = lambda state: None
-        self._watch = watch
-        self._events = events
-
-    def apply(self, command: bytes) -> bytes:
-        started, before, restored_at = time.perf_counter(), self.fsm.state, self.fsm.state.restored_at
-        outcome = self.fsm.apply(command)
-        self.applies.observe(time.perf_counter() - started)
-        state = self.fsm.state
-        if state is not before:
-            self.replaced(before)
-        if state.log_time != self.clock.base or state.timers.measured is not self.clock.measured:
-            self.clock.follow(state)
-        events = self.fsm.take_events()
-        if events:
-            self._events.add(state, events, len(command))
-            self._watch.notify(events)
-        if state.attachments.restored_at == state.index and state.restored_at == restored_at:
-            # This was a recovery. Event streams may have told of changes that are lost, so they must begin again.
-            self._events.install(state.index)
-        self.applied(events)
-        return outcome
-
-    def capture(self) -> Captured:
-        return self.fsm.capture()
-
-    def load(self, chunks: Iterable[bytes]) -> Callable[[], None]:
-        adopt = self.fsm.load(chunks)
-
-        def adopt_and_wake() -> None:
-            self.replaced(self.fsm.state)
-            adopt()
-            self.clock.follow(self.fsm.state)
-            self._events.install(self.fsm.state.index)
-            self._watch.wake_all()
-
-        return adopt_and_wake
-
-    def digest(self) -> bytes:
-        return self.fsm.digest()
-
-
-# The server itself.
-
 
 SEEDING_DEADLINE = 30.0
 """A --dev server may take so many seconds to write its sample nodes."""
 
 _DAY = 86_400.0
 _ADOPTING_EVERY, _ADOPTING_DEADLINE = 0.05, 10.0
+
+_log = structlog.get_logger("volstore.agent")
 
 
 class RunningServer:
@@ -345,6 +236,7 @@ class RunningServer:
         idempotency: Idempotency | None = None,
         caller: Caller | None = None,
     ) -> Outcome:
+        """Append `command` to the log, and return its outcome once this server has applied it."""
         if self._lacking(command):
             command = await self.known_to_all(command, deadline)
         if DECLARATIONS[type(command)].fresh_time is not None:
@@ -362,6 +254,14 @@ class RunningServer:
                 raise Overloaded(outcome.why)
             raise self._no_leader(may_happen=False)
         raise self._no_leader(may_happen=True)
+
+    async def barrier(self, *, stale: bool, deadline: float, began: float = math.inf) -> Contact:
+        mode = ReadMode.STALE if stale else ReadMode.LINEARIZABLE
+        try:
+            barrier = await self.log.read_barrier(mode, deadline, began)
+        except LogHasNoLeader:
+            raise self._no_leader() from None
+        return Contact(round(barrier.last_contact * 1000), barrier.known_leader)
 
     def _lacking(self, command: Command) -> str | None:
         """Return why some member may not know `command`, or None if all do. Once the log holds a command of a feature
@@ -396,14 +296,6 @@ class RunningServer:
 
     def _no_leader(self, *, may_happen: bool | None = None) -> NoLeader:
         return NoLeader(may_happen=may_happen, fault=self.log.status().fault or "")
-
-    async def barrier(self, *, stale: bool, deadline: float, began: float = math.inf) -> Contact:
-        mode = ReadMode.STALE if stale else ReadMode.LINEARIZABLE
-        try:
-            barrier = await self.log.read_barrier(mode, deadline, began)
-        except LogHasNoLeader:
-            raise self._no_leader() from None
-        return Contact(round(barrier.last_contact * 1000), barrier.known_leader)
 
     async def heartbeat(self, node_id: str, deadline: float) -> Heard:
         try:
