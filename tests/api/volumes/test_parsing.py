@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from tests.http.conftest import Api
-from volstore.api.volumes.endpoints import LONGEST
+from volstore.api.volumes.parsing import LONGEST
 from volstore.core.volumes.queries import VolumeQuery
 
 PARSE = "/v1/volumes/parse"

@@ -54,8 +54,9 @@ from volstore.core.state import State
 from volstore.core.store.levels import LEVEL
 from volstore.core.store.logtime import MAX_STEP
 from volstore.core.store.outcomes import Outcome
-from volstore.core.volumes.commands import RegisterVolumes, Registration
+from volstore.core.volumes.commands import RegisterVolumes
 from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.registration import Registration
 from volstore.core.volumes.rows import Capability, Volume
 from volstore.node.parts import Part, WorkFeed
 from volstore.node.reconcile import reconciler

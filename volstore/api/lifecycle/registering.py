@@ -19,6 +19,7 @@ from volstore.api.lifecycle.operations import WAIT_SECONDS, Waiting
 from volstore.api.lifecycle.work import capabilities_of
 from volstore.api.volumes import cas
 from volstore.api.volumes.facts import FactsByVolume, with_facts
+from volstore.api.volumes.registered import Registered
 from volstore.api.volumes.watch import work_of
 from volstore.core.attachments.rows import AttachmentKey
 from volstore.core.lifecycle.actions import expanding, registering
@@ -31,8 +32,9 @@ from volstore.core.rules import Refusal, operations_in, quoted
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.errors import ApiError
-from volstore.core.volumes.commands import RegisterVolumes, Registration, rewriting_refusal
+from volstore.core.volumes.commands import RegisterVolumes, rewriting_refusal
 from volstore.core.volumes.merging import stated_capacity
+from volstore.core.volumes.registration import Registration
 from volstore.core.volumes.rows import REDACTED, Key, Volume
 from volstore.http import toolkit as http
 
@@ -50,21 +52,27 @@ _NODE_SECONDS = 30.0
 
 
 def asks_plugins(state: State, command: Registration) -> bool:
+    return _has_served_plugin(state, command) and len(command.volumes) <= MOST
+
+
+def _has_served_plugin(state: State, command: Registration) -> bool:
     if not state.attachments.used or not state.has(levels.QUESTIONS):
         return False
     return any(placement.is_served(state, plugin_id) for plugin_id in {given.plugin_id for given in command.volumes})
 
 
-def unchecked(command: Registration) -> Warnings:
-    """The warning for a request with so many volumes that it is registered without asking the drivers."""
+def unchecked(state: State, command: Registration) -> Warnings:
+    """The warnings for a register that doesn't ask the drivers. It gets one if only its size keeps it from asking."""
+    if not _has_served_plugin(state, command):
+        return []
     return [(command.volumes[0].id, f"plugins check and expand at most {MOST} volumes of a request, so none of these")]
 
 
 async def register(
     call: http.Call, whole: RegisterVolumes, facts: FactsByVolume, read_at: dict[Key, int]
-) -> tuple[int, Warnings]:
-    """Check, register and expand the volumes. Returns the warnings, and an index at which all changes are visible.
-    Raises ApiError if the request is refused."""
+) -> http.Reply:
+    """Check, register and expand the volumes. All changes are visible at the answer's index. Raises ApiError if the
+    request is refused."""
     strict, registry = call.query.flag("strict"), call.service.registry
     waiting = Waiting(call, WAIT_SECONDS if strict else _ALL_SECONDS)
     warnings: Warnings = []
@@ -104,7 +112,10 @@ async def register(
         else:
             keys.append((expansion.namespace, expansion.volume_id))
     warnings += await until_grown(call, waiting, keys)
-    return registry.state.index if ids else done.index, warnings
+    index, answer = registry.state.index if ids else done.index, Registered(call, warnings)
+    answer.add(whole)
+    headers = http.freshness(index, http.Contact(last_contact=0, known_leader=True))
+    return http.Reply(json=answer.json(index), headers=headers)
 
 
 async def _prepare_growth(call: http.Call, command: Registration, *, strict: bool) -> Warnings:

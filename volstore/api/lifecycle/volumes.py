@@ -20,9 +20,11 @@ from volstore.api.lifecycle.registering import Warnings, until_grown
 from volstore.api.lifecycle.work import root_view
 from volstore.api.volume_backups.yielding import make_way
 from volstore.api.volumes.body import REGISTER, listed, losses
-from volstore.api.volumes.endpoints import MISSING_ID, caller_rights, may_register, placed
+from volstore.api.volumes.endpoints import MISSING_ID, may_register
 from volstore.api.volumes.facts import FactsByVolume, with_facts
 from volstore.api.volumes.other_disks import TellingOfOtherDisks
+from volstore.api.volumes.registered import caller_rights
+from volstore.api.volumes.registers import placed
 from volstore.api.volumes.snapshot_survival import snapshots_survive
 from volstore.api.volumes.views import Sees, VolumeView, nobody, volume_view, weight_of_claims, without_claims
 from volstore.core.acl.callers import Rights, sees_allocation

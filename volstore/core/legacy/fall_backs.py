@@ -34,7 +34,8 @@ from volstore.core.nodes.commands import UpdateDrain
 from volstore.core.nodes.rows import Drain
 from volstore.core.rules import Refusal, Result
 from volstore.core.state import State
-from volstore.core.volumes.commands import RegisterVolumes, Registration, merge_volumes
+from volstore.core.volumes.commands import RegisterVolumes, merge_volumes
+from volstore.core.volumes.registration import Registration
 from volstore.core.volumes.rows import Volume
 
 

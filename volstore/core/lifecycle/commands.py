@@ -37,7 +37,8 @@ from volstore.core.rules import Refusal, Result, operations_begun, quoted, short
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.frozen import Frozen
-from volstore.core.volumes.commands import RegisterVolumes, Registration
+from volstore.core.volumes.commands import RegisterVolumes
+from volstore.core.volumes.registration import Registration
 from volstore.core.volumes.rows import Key, Volume
 
 MOST = 100

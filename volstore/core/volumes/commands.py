@@ -6,8 +6,6 @@ and merging.py also makes the rows.
 
 from __future__ import annotations
 
-from msgspec import field
-
 from volstore.core import quota
 from volstore.core.acl.callers import WRITE_VOLUME, Rights, may_mount
 from volstore.core.attachments import claiming
@@ -23,28 +21,13 @@ from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 from volstore.core.volumes import merging
 from volstore.core.volumes import rows as volume_rows
+from volstore.core.volumes.registration import Registration
 
 # Registering.
 
 
-class Registration(Command, frozen=True):
-    """The base of the commands that register volumes.
-
-    `volumes` are as the user gave them: unchecked, with their computed fields empty, and each with its own namespace.
-    With `keep_secrets`, an existing volume keeps its secrets if none are given. `if_exists` is the HTTP status with
-    which an existing ID is refused, or 0 to update that volume. `empty` names, for each volume, the maps and lists that
-    were given as empty. `failover` has the volumes' own failover settings. A volume that isn't in it keeps its setting.
-    """
-
-    volumes: tuple[volume_rows.Volume, ...]
-    keep_secrets: bool = False
-    if_exists: int = 0
-    empty: dict[volume_rows.Key, tuple[str, ...]] = field(default_factory=dict)
-    failover: dict[volume_rows.Key, str] = field(default_factory=dict)
-
-
 class RegisterVolumes(Registration, frozen=True, tag="put-volumes"):
-    """Register all of the volumes, or none.
+    """Register all of the volumes, or none. `Registration` describes the fields.
 
     An existing volume keeps the fields that aren't given. merging.py explains top-level modes.
     """

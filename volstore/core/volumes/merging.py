@@ -11,7 +11,7 @@ change any of its fields except its external ID and its plugin.
 from __future__ import annotations
 
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -26,12 +26,10 @@ from volstore.core.store import levels
 from volstore.core.store.frozen import NOTHING
 from volstore.core.store.interning import remembering
 from volstore.core.volumes import rows as volume_rows
+from volstore.core.volumes.registration import Registration
 from volstore.core.volumes.validation import merge_form_refusal, modes_and_capabilities, size
 from volstore.protocol import refusals
 from volstore.protocol.refusals import VOLUME_EXISTS
-
-if TYPE_CHECKING:
-    from volstore.core.volumes.commands import Registration
 
 RETAKEN = ("name", "clone_id", "snapshot_id", "parameters", "topologies", "requested_topologies")
 """A register may change these fields only if the volume is unused and is given with top-level modes."""

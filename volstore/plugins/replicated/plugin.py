@@ -13,11 +13,11 @@ from volstore.plugins.lvm.plugin import get_plugin_capabilities
 from volstore.plugins.replicated import NAME, PROPERTIES, controller, sectors
 from volstore.plugins.replicated.copies import Copies
 from volstore.plugins.replicated.node import Node
+from volstore.plugins.replicated.paths import locks_in
 from volstore.plugins.replicated.pool import Pool
 from volstore.plugins.replicated.report import Reporter
 from volstore.plugins.replicated.settings import Settings
 from volstore.plugins.replicated.trimming import Trimmer
-from volstore.plugins.replicated.verb import locks_in
 from volstore.protocol import replica_notes
 
 

@@ -39,10 +39,10 @@ from volstore.plugins.replicated import (
 )
 from volstore.plugins.replicated.changes import CopyChanges
 from volstore.plugins.replicated.controller import EXTENT
+from volstore.plugins.replicated.paths import locks_in, socket_in
 from volstore.plugins.replicated.pool import GROUP_LOCK
 from volstore.plugins.replicated.settings import Settings, load
 from volstore.plugins.replicated.tunnel import stop_agent_before_tunnel
-from volstore.plugins.replicated.verb import locks_in, socket_in
 from volstore.protocol.join_token import JoinToken
 from volstore.protocol.replica_notes import RESET_RECORD
 from volstore.setup.machine import Machine, Step, write

@@ -11,9 +11,9 @@ from volstore.linux.devices.loop_files import devices_of
 from volstore.linux.filesystem.lock_files import locked
 from volstore.plugins.lvm import devices, programs
 from volstore.plugins.replicated import mappings
+from volstore.plugins.replicated.paths import locks_in
 from volstore.plugins.replicated.pool import GROUP_LOCK
 from volstore.plugins.replicated.settings import Settings
-from volstore.plugins.replicated.verb import locks_in
 from volstore.protocol import replica_notes
 
 _SECONDS = 120.0

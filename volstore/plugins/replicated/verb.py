@@ -11,7 +11,7 @@ import click
 from volstore.cli_common.arguments import SingleDash
 from volstore.cli_common.output import Failed, echo
 from volstore.cli_common.setup_options import SetupOptions
-from volstore.plugins.replicated import PLUGIN_ID
+from volstore.plugins.replicated.paths import socket_in
 
 SETUP = SetupOptions(
     options=[
@@ -47,14 +47,6 @@ SETUP = SetupOptions(
     ],
     also_reads=("group_names", "token"),
 )
-
-
-def socket_in(run: Path) -> Path:
-    return run / "plugins" / PLUGIN_ID / "csi.sock"
-
-
-def locks_in(run: Path) -> Path:
-    return run / "locks" / PLUGIN_ID
 
 
 @click.command("replicated", cls=SingleDash, examples=["volstore plugin replicated /etc/volstore/replicated.toml"])

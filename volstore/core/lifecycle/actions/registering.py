@@ -18,8 +18,9 @@ from volstore.core.nodes.executors import EXPAND, advertises
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store import levels
-from volstore.core.volumes.commands import Registration, merge_volumes
+from volstore.core.volumes.commands import merge_volumes
 from volstore.core.volumes.merging import check_merge, stated_capacity
+from volstore.core.volumes.registration import Registration
 from volstore.core.volumes.rows import Volume
 
 

@@ -1,0 +1,112 @@
+"""Turns the body of a register into its command, and advises a caller who registers a volume again."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import astuple, replace
+
+from volstore.api.volumes.body import Single, WithMore, read_volumes
+from volstore.api.volumes.facts import FactsByVolume
+from volstore.core.store.errors import ApiError
+from volstore.core.volumes.commands import RegisterVolumes
+from volstore.core.volumes.merging import STRICT_REGISTER
+from volstore.core.volumes.rows import Key, Volume
+from volstore.core.volumes.validation import merge_form_refusal
+from volstore.core.wording import with_cure
+from volstore.http import toolkit as http
+from volstore.protocol.volume_facts import FAILOVER
+
+MISSING_ID = "missing volume ID"
+_HOW_TO_CHANGE = (
+    'To change the volume, add ?cas=INDEX with the ModifyIndex that a read shows, or send it as {"Volumes": [...]}'
+)
+
+
+def volumes_of(call: http.Call) -> tuple[Volume, ...]:
+    """Read the volumes of the body. The result is a `Single` if the body is a single volume."""
+    given = read_volumes(call.body) if call.batch is None else call.batch
+    if len(given) == 1 and call.ids:
+        named = (_named_by_path(given[0], call.ids[0]),)
+        return Single(named) if isinstance(given, Single) else named
+    return given
+
+
+def _named_by_path(volume: Volume, path_id: str) -> Volume:
+    """Check the only volume of a body against the path. A volume without an ID takes the path's, and otherwise the two
+    must agree. If more than the ID is missing, the refusal lists all missing fields."""
+    if not volume.id and path_id:
+        filled = replace(volume, id=path_id)
+        if volume.plugin_id and _has_modes(volume):
+            volume = filled
+    malformed = merge_form_refusal(volume)
+    if malformed is not None:
+        raise ApiError(400, with_cure(malformed))
+    if not path_id:
+        raise ApiError(400, f"{MISSING_ID}: validation: the path must name the volume: /v1/volume/csi/ID")
+    if volume.id != path_id:
+        raise http.path_disagrees("volume", path_id, volume.id)
+    return volume
+
+
+def _has_modes(volume: Volume) -> bool:
+    return bool(volume.requested_capabilities or (volume.access_mode and volume.attachment_mode))
+
+
+def command_of(call: http.Call, given: Sequence[Volume]) -> tuple[RegisterVolumes, FactsByVolume]:
+    """Make the command that registers `given`. The facts of these volumes are returned beside it."""
+    volumes, empty, failover, facts = placed(given, call.query.namespace)
+    return RegisterVolumes(volumes, call.query.flag("keep_secrets"), _if_exists(call, given), empty, failover), facts
+
+
+def _if_exists(call: http.Call, given: Sequence[Volume]) -> int:
+    """Return the status with which an existing volume is refused, or 0 if the register may change it."""
+    if call.only_if_absent:
+        return 412
+    strictness = call.service.settings.strict_register
+    return 409 if strictness is True or (strictness and expects_new(call, given)) else 0
+
+
+def expects_new(call: http.Call, given: Sequence[Volume]) -> bool:
+    """Tell whether the caller expects that the volume doesn't exist yet.
+
+    The Volumes API page calls a second register an error, while Nomad's clients change a volume in that way. Only the
+    page sends a single volume as the body, so the body's form tells what the caller expects.
+    """
+    return isinstance(given, Single) and not call.query.given("cas")
+
+
+def placed(
+    given: Sequence[Volume], namespace: str
+) -> tuple[tuple[Volume, ...], dict[Key, tuple[str, ...]], dict[Key, str], FactsByVolume]:
+    """Give each volume of a body its namespace, and split off what its row doesn't hold.
+
+    Returns the volumes, the names of the fields that each gave as empty, their failover, and their other facts.
+    Failover is separate because a register of level 9 can set it too. As in Nomad since 1.3, a volume goes to the
+    namespace that it names, and otherwise to the request's.
+    """
+    volumes = tuple([volume if volume.namespace else replace(volume, namespace=namespace) for volume in given])
+    more = {(volume.namespace, volume.id): volume for volume in volumes if isinstance(volume, WithMore)}
+    if not more:
+        return volumes, {}, {}, {}
+    volumes = tuple([Volume(*astuple(volume)[: len(Volume.__struct_fields__)]) for volume in volumes])
+    empty = {key: volume.empty for key, volume in more.items() if volume.empty}
+    facts = {key: dict(volume.facts) for key, volume in more.items()}
+    failover = {key: values.pop(FAILOVER.name) for key, values in facts.items() if FAILOVER.name in values}
+    return volumes, empty, failover, {key: values for key, values in facts.items() if values}
+
+
+def with_advice(call: http.Call, refusal: str) -> str:
+    """Add to the text of a refusal what the caller can do about it."""
+    text = with_cure(refusal)
+    if call.service.settings.strict_register == "single" and text.endswith(STRICT_REGISTER):
+        return f"{text}. {_HOW_TO_CHANGE}"
+    return text
+
+
+def warn_of_change(call: http.Call, given: Volume, reply: http.Reply) -> None:
+    """Say in a header that the register has changed an existing volume. The answer's body stays as Nomad's."""
+    row = call.service.registry.state.volume(given.namespace, given.id)
+    if row is not None and row.create_index < int(reply.headers["X-Nomad-Index"]):
+        text = "this volume existed already, and the register has changed it; If-None-Match: * would have refused that"
+        reply.headers = {**reply.headers, http.WARNING: text}

@@ -1,0 +1,24 @@
+"""The fields that all commands which register or create volumes have in common."""
+
+from __future__ import annotations
+
+from msgspec import field
+
+from volstore.core.commands import Command
+from volstore.core.volumes import rows as volume_rows
+
+
+class Registration(Command, frozen=True):
+    """The base of the commands that register volumes.
+
+    `volumes` are as the user gave them: unchecked, with their computed fields empty, and each with its own namespace.
+    With `keep_secrets`, an existing volume keeps its secrets if none are given. `if_exists` is the HTTP status with
+    which an existing ID is refused, or 0 to update that volume. `empty` names, for each volume, the maps and lists that
+    were given as empty. `failover` has the volumes' own failover settings. A volume that isn't in it keeps its setting.
+    """
+
+    volumes: tuple[volume_rows.Volume, ...]
+    keep_secrets: bool = False
+    if_exists: int = 0
+    empty: dict[volume_rows.Key, tuple[str, ...]] = field(default_factory=dict)
+    failover: dict[volume_rows.Key, str] = field(default_factory=dict)
