@@ -22,7 +22,7 @@ _TEXT = """\
 
 [Unit]
 Description=volstore's service {name}
-Wants={wanted}
+Wants=volstore-node.service
 # At a shutdown the service stops before these units, so that it can release its volumes.
 After=volstore-node.service volstore-holds.service volstore-containers.service volstore.service docker.service
 StartLimitIntervalSec=0
@@ -30,7 +30,7 @@ StartLimitIntervalSec=0
 [Service]
 Type=notify
 WorkingDirectory={directory}/
-{variables}ExecStart={command}
+{variables}{docker}ExecStart={command}
 {reload}Restart=always
 RestartSec=2
 # systemd signals only volstore run, which needs time for the command, the containers, the hook and the volumes.
@@ -40,6 +40,10 @@ Delegate=yes
 
 [Install]
 WantedBy=multi-user.target
+"""
+_START_DOCKER = """\
+# Docker starts with this unit, but not when systemd restarts the unit: that would undo a `systemctl stop docker`.
+ExecStartPre=-+sh -c 'test "$$(systemctl show --value -p NRestarts "$$0")" != 0 || systemctl start docker.service' %n
 """
 _NO_RESTART = f"""\
 # A restart after the update of a library would move the service to another host, so needrestart only suggests it.
@@ -88,7 +92,7 @@ class RunUnit:
         variables = " ".join(_quoted(each).replace("$$", "$") for each in given)
         filled = _TEXT.format(
             name=self._service_name,
-            wanted="volstore-node.service" + (" docker.service" if service.has_containers else ""),
+            docker=_START_DOCKER if service.has_containers else "",
             # This setting takes no quotes. The slash after it protects a space or a backslash at the name's end.
             directory=str(directory).rstrip("/").replace("%", "%%"),
             variables="" if self.lacks_variables() else f"Environment={variables}\n",

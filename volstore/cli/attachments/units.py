@@ -116,7 +116,7 @@ def uninstall(volume: str, namespace: str) -> None:
         if not unit.file.exists():
             raise Failed(f"Error: the service {volume} isn't installed on this host: there is no {unit.file}")
         _refuse_to_delete(namespace, volume)
-        had_containers = "docker.service" in unit.shown("Wants")["Wants"].split()
+        had_containers = unit.starts_docker()
         unit.remove()
         if had_containers:
             echo("Its paths stay as links that lead nowhere, so that no container starts without its volume")
