@@ -219,7 +219,7 @@ async def test_long_lists_of_commands_are_grouped_whole(cli: Cli) -> None:
         ("ps", "volstore service list"),
         ("ls", "volstore volume ls"),
         ("rm", "volstore volume rm"),
-        ("logs", "journalctl -u volstore-run-"),
+        ("logs", "volstore service logs"),
         ("stop", "volstore service stop"),
         ("restart", "volstore service start"),
     ],

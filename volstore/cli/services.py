@@ -10,6 +10,7 @@ import click
 from volstore.cli.attachments.standbys import MOVE_WAIT, move_service, show_standbys
 from volstore.cli.attachments.units import install, uninstall
 from volstore.cli.nodes.fences import confirm
+from volstore.cli.service_logs import logs
 from volstore.cli.service_table import COLUMNS
 from volstore.cli.volumes.overview import read_overview, show_holders
 from volstore.cli_common.arguments import Duration, Group, complete_volume, connected, output_options, reading
@@ -30,7 +31,7 @@ _WAIT = click.option(
 )
 
 
-@click.group(cls=Group, commands=[install, uninstall])
+@click.group(cls=Group, commands=[install, uninstall, logs])
 def service() -> None:
     """Install, move and stop services that fail over."""
 

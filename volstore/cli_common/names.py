@@ -105,9 +105,7 @@ INSTEAD = {
     "deployment": _SCHEDULED,
     "eval": _SCHEDULED,
     "job": _SCHEDULED,
-    "logs": (
-        "a service logs on its host, see `journalctl -u volstore-run-VOLUME`; `volstore monitor` shows a server's log"
-    ),
+    "logs": "`volstore service logs VOLUME` shows a service's log, and `volstore monitor` a server's log",
     "ls": "`volstore volume ls` lists the volumes, and `volstore service list` the services",
     "ps": "`volstore service list` lists the services, and `volstore mounts` what this host has mounted",
     "restart": "use `volstore service stop VOLUME`, and then `volstore service start VOLUME`",

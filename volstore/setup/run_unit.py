@@ -6,6 +6,7 @@ import os
 import pwd
 import re
 import shlex
+import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -106,6 +107,10 @@ class RunUnit:
         """Tell whether 0.5.0 has written the unit, without PWD and HOME. They would move its project's paths."""
         return self.file.exists() and b"\nEnvironment=" not in self.file.read_bytes()
 
+    def starts_docker(self) -> bool:
+        """Tell whether the unit was written for containers. Up to 0.6.0 such a unit wanted Docker."""
+        return "docker.service" in " ".join(self.shown("Wants", "ExecStartPre").values()).split()
+
     def check_own(self) -> None:
         if os.path.lexists(self.file) and not is_marked(self.file):
             raise Failed(f"Error: {self.file} is not from `volstore service install`, and is left as it is")
@@ -141,6 +146,11 @@ class RunUnit:
             output_of("systemctl", "restart", self.name)
         except Failed:
             raise self.failure() from None
+
+    def show_journal(self, *, follow: bool) -> int:
+        """Let journalctl print the unit's log, and return its exit code. A reader that leaves early is no failure."""
+        code = subprocess.call(["journalctl", f"--unit={self.name}", *(["--follow"] if follow else [])])
+        return max(code, 0)
 
     def failure(self) -> Failed:
         """Show the end of the unit's log, and return the error that goes with it."""
