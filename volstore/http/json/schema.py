@@ -84,10 +84,11 @@ class Names:
     WriteRequest does.
     """
 
-    __slots__ = ("_by_fold", "_expected", "_known", "_members", "_near", "_with_namespace")
+    __slots__ = ("_by_fold", "_expected", "_folded_members", "_known", "_members", "_near", "_with_namespace")
 
     def __init__(self, members: Iterable[str], passed: Iterable[str] = (), *, with_namespace: bool = False) -> None:
         self._members = frozenset(members)
+        self._folded_members = frozenset(map(str.lower, self._members))
         self._by_fold = {name.lower(): name for name in (*passed, *self._members)}
         self._known = self._members.union(self._by_fold.values())
         self._expected = ", ".join(sorted(self._members))
@@ -95,8 +96,8 @@ class Names:
         self._near: NearMisses | None = None
 
     def exact(self, value: Mapping[str, Any]) -> Mapping[str, Any]:
-        """`value` with only the members, each under its exact name. Raises SchemaError."""
-        if value.keys() <= self._members:
+        """`value` with each member under its exact name. Passed keys may be left in it. Raises SchemaError."""
+        if self._known.issuperset(value):
             return value
         found: dict[str, Any] = {}
         for name, member in value.items():
@@ -124,7 +125,7 @@ class Names:
 
     def any_of(self, value: Mapping[str, Any]) -> bool:
         """Whether the object has any of the members, in any case."""
-        return any(self._by_fold.get(name.lower(), "") in self._members for name in value)
+        return not self._folded_members.isdisjoint(map(str.lower, value))
 
 
 class Schema(Protocol[T_co]):
@@ -308,7 +309,7 @@ class Object(Generic[T]):
     def arguments(self, value: Mapping[str, object]) -> dict[str, Any]:
         found: dict[str, Any] = {}
         members = self.members
-        if self.passed is not None and not value.keys() <= members.keys():
+        if self.passed is not None:
             value = self.names.exact(value)
         try:
             for name, given in value.items():
