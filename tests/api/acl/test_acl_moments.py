@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.api.acl.helpers import Behind
-from tests.core.machine import grant_token, put_volumes, volume
+from tests.core.machine import SECOND, grant_token, put_volumes, volume
 from tests.http.conftest import Api
 from tests.http.guarded import (
     DENIED,
@@ -20,6 +20,7 @@ from tests.http.guarded import (
     VOLUMES,
     client,
     ids,
+    make_token,
     served,
     waiting,
     with_token,
@@ -102,6 +103,48 @@ async def test_a_waiting_list_answers_when_its_reader_may_see_something_else(
         assert int(headers["X-Nomad-Index"]) > index
     else:
         assert (status, answer) == seen
+
+
+@pytest.mark.parametrize("query", ["", "&stale"])
+@pytest.mark.parametrize(("change", "seen"), CHANGES_OF_SIGHT.values(), ids=CHANGES_OF_SIGHT)
+async def test_a_token_that_the_server_remembers_has_its_new_rights_in_the_next_request(
+    api: Api, change: Callable[[Api], Any], seen: list[str] | tuple[int, str], query: str
+) -> None:
+    secret = client(api, 1, SEES_PROD)
+    assert await ids(api, EVERYWHERE, secret) == ["of-prod"]
+    change(api)
+    status, _, answer = await api.get(EVERYWHERE + query, **with_token(secret))
+    assert ([one["ID"] for one in answer] if status == 200 else (status, answer)) == seen
+
+
+@pytest.mark.parametrize(("change", "seen"), CHANGES_OF_SIGHT.values(), ids=CHANGES_OF_SIGHT)
+async def test_a_follower_that_remembers_a_token_takes_the_rights_from_after_its_barrier(
+    api: Api, change: Callable[[Api], Any], seen: list[str] | tuple[int, str]
+) -> None:
+    secret = client(api, 1, SEES_PROD)
+    assert await ids(api, EVERYWHERE, secret) == ["of-prod"]
+    Behind(api, lambda: change(api))
+    status, _, answer = await api.get(EVERYWHERE, **with_token(secret))
+    assert ([one["ID"] for one in answer] if status == 200 else (status, answer)) == seen
+
+
+@pytest.mark.parametrize("waits", [False, True])
+async def test_a_token_that_the_server_remembers_expires_without_any_command(
+    api: Api, monkeypatch: pytest.MonkeyPatch, waits: bool
+) -> None:
+    secret, state = "33333333-3333-3333-3333-333333333333", api.registry.state
+    make_token(api, secret, SEES_PROD, ttl=3600 * SECOND)
+    now, index = [state.log_time], state.index
+    monkeypatch.setattr(api.registry, "log_now", lambda: now[0])
+    assert await ids(api, EVERYWHERE, secret) == ["of-prod"]
+    asked = api.get(f"{EVERYWHERE}&index={index if waits else 0}&wait=60s", **with_token(secret))
+    if waits:
+        asked = asyncio.create_task(asked)
+        await waiting(api)
+    now[0] += 3600 * SECOND
+    api.registry.watch.close()  # This wakes the query without a command.
+    status, _, text = await asked
+    assert ((status, text), state.index) == (NOT_FOUND, index)
 
 
 async def test_a_caller_that_has_no_token_is_woken_by_the_anonymous_policy(api: Api) -> None:

@@ -9,13 +9,15 @@ from msgspec import Struct
 
 from volstore.core.acl.callers import PERMISSION_DENIED, TOKEN_NOT_FOUND, Rights, rights_of
 from volstore.core.acl.rows import MANAGEMENT_TYPE, AclToken, Caller
-from volstore.core.acl.tables import ANONYMOUS, Source
+from volstore.core.acl.tables import ANONYMOUS, Access, Source
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http.limits.capacity import client_of
 
 TOKEN_HEADER = "X-Nomad-Token"
 _BEARER = "bearer "
+_TOKENS_KEPT = 256
+"""The most tokens that are remembered between two commands. Each holds its rights, which may be large."""
 
 Clock = Callable[[], int]
 """A function that returns log time in nanoseconds, as this server measures it (`Registry.log_now`)."""
@@ -53,6 +55,34 @@ class _Found(Struct, frozen=True):
     expiry: int
     rights: Rights
     name: str
+    identity: Caller
+
+
+class KnownTokens:
+    """Looks tokens up for all requests of a server, and remembers them until the state changes.
+
+    Each command raises the state's index, and a snapshot or a restore replaces its tables. So a token that is removed,
+    or whose policies change, is looked up again at once.
+    """
+
+    __slots__ = ("_access", "_found", "_index")
+
+    def __init__(self) -> None:
+        self._found: dict[bytes, _Found] = {}
+        self._access: Access | None = None
+        self._index = -1
+
+    def find(self, state: State, secret_hash: bytes) -> _Found | None:
+        """Find the token with this secret. The caller must still compare its `expiry` with the present time."""
+        access = state.access
+        if self._index != state.index or self._access is not access or len(self._found) > _TOKENS_KEPT:
+            self._found, self._access, self._index = {}, access, state.index
+        found = self._found.get(secret_hash)
+        if found is None and (token := access.token_of(secret_hash, state.log_time)):
+            rights, name = Rights(access.acl(token), token), access.origin(token).holder
+            found = _Found(token, access.expiry(token), rights, name, Caller(accessor_id=token.accessor_id))
+            self._found[secret_hash] = found
+        return found
 
 
 class HttpCaller:
@@ -69,16 +99,26 @@ class HttpCaller:
         "_found_at",
         "_secret_hash",
         "_shown",
+        "_tokens",
         "address",
         "node_id",
         "restricted",
     )
 
-    def __init__(self, secret: str = "", address: str = "", *, restricted: bool, clock: Clock = lambda: 0) -> None:
+    def __init__(
+        self,
+        secret: str = "",
+        address: str = "",
+        *,
+        restricted: bool,
+        clock: Clock = lambda: 0,
+        tokens: KnownTokens | None = None,
+    ) -> None:
         self.restricted = restricted
         self.address = address
         self._secret_hash = hash_secret(secret) if secret and restricted else b""
         self._clock = clock
+        self._tokens = tokens or KnownTokens()
         self._accessor_id = ""
         self._shown = b""
         self._found: _Found | None = None
@@ -111,15 +151,10 @@ class HttpCaller:
 
         A request asks many times, so the token is looked up again only after a command has changed the state.
         """
-        if not self._secret_hash:
-            return None
-        if self._found_at != state.index:
-            access, self._found, self._found_at = state.access, None, state.index
-            if token := access.token_of(self._secret_hash, state.log_time):
-                rights = Rights(access.acl(token), token)
-                self._found = _Found(token, access.expiry(token), rights, access.origin(token).holder)
+        if self._found_at != state.index and self._secret_hash:
+            self._found, self._found_at = self._tokens.find(state, self._secret_hash), state.index
         found = self._found
-        if found is None or 0 < found.expiry <= self.now(state):
+        if found is None or (found.expiry > 0 and found.expiry <= self.now(state)):
             return None
         self._accessor_id = found.token.accessor_id
         return found
@@ -145,7 +180,7 @@ class HttpCaller:
         if not self._secret_hash:
             return Caller()
         if found := self._find(state):
-            return Caller(accessor_id=found.token.accessor_id)
+            return found.identity
         if node_id := state.access.node_of(self._secret_hash):
             self.node_id = node_id
             return Caller(node_secret_hash=self._secret_hash)
@@ -165,7 +200,7 @@ class HttpCaller:
         try:
             self.identity(state)
         except Denied:
-            self._secret_hash = b""
+            self._secret_hash, self._found = b"", None
 
     def sources(self, state: State) -> tuple[Source, ...]:
         """The token and policies on which the rights depend; () while access control is off. Raises as `rights`

@@ -106,6 +106,17 @@ def sees_namespace(acl: Acl, name: str) -> bool:
     return acl.management or bool(acl.capabilities(name) - {"deny"})
 
 
+def rights_to_prepare(caller: HttpCaller, state: State) -> Acl | None:
+    """Return the caller's rights if they need `prepare_rights` before they are checked. That is rare."""
+    if not caller.restricted:
+        return None
+    try:
+        acl = caller.rights(state).acl
+    except Denied:
+        return None  # The real check will refuse the caller.
+    return None if acl.is_prepared(state.namespace_count()) else acl
+
+
 async def prepare_rights(
     caller: HttpCaller, state: Callable[[], State], wait_for_slice: Callable[[], Awaitable[None]]
 ) -> None:
@@ -115,13 +126,7 @@ async def prepare_rights(
     A check of rights can't yield to the event loop. With many rules and namespaces, an unprepared check would block the
     loop for longer than followers wait for their leader.
     """
-    while caller.restricted:
-        try:
-            acl = caller.rights(state()).acl
-        except Denied:
-            return  # The real check will refuse the caller.
-        if acl.is_prepared(state().namespace_count()):
-            return
+    while acl := rights_to_prepare(caller, state()):
         await wait_for_slice()
         if acl.is_prepared(state().namespace_count()):  # Another request has prepared the rights meanwhile.
             continue

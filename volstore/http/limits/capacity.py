@@ -374,21 +374,30 @@ class _Queued(Capacity):
         queue.length += 1
         try:
             async with queue.first:
-                while True:
-                    weight, held = weigh(), self.of(caller)
-                    amount = max(weight, self._least)
-                    if held and held + amount > self._share:
+                while (seconds := self._wait_for(caller, weight := weigh())) != 0:
+                    if seconds is None:
                         queue.given_back.clear()
                         await queue.given_back.wait()
-                    elif seconds := self._rate.wait_for(caller, weight):
-                        await asyncio.sleep(max(seconds, _SHORTEST_SLEEP))
                     else:
-                        self.add(caller, amount)
-                        return partial(self._give_back, caller, amount)
+                        await asyncio.sleep(max(seconds, _SHORTEST_SLEEP))
+                return self._hold(caller, weight)
         finally:
             queue.length -= 1
             if not queue.length:
                 del self._queues[caller]
+
+    def _wait_for(self, caller: str, weight: int) -> float | None:
+        """Count `weight` against the rate and return 0 if it may be held now. Otherwise return the seconds until the
+        rate allows it, or None if the caller must first give something back."""
+        held = self.of(caller)
+        if held and held + max(weight, self._least) > self._share:
+            return None
+        return self._rate.wait_for(caller, weight)
+
+    def _hold(self, caller: str, weight: int) -> Callable[[], None]:
+        amount = max(weight, self._least)
+        self.add(caller, amount)
+        return partial(self._give_back, caller, amount)
 
     def _give_back(self, caller: str, amount: int) -> None:
         self.add(caller, -amount)
@@ -431,6 +440,8 @@ class Lanes(_Queued):
     async def enter(self, caller: str, weigh: Callable[[], int], patience: float) -> Callable[[], None]:
         """Wait until the write may be proposed. `weigh` returns its present cost. Returns the function to call when it
         has left the log. Raises Overloaded after `patience` seconds."""
+        if caller not in self._queues and self._wait_for(caller, weight := weigh()) == 0:
+            return self._hold(caller, weight)  # Most writes needn't wait, and so need neither a queue nor a timer.
         try:
             async with asyncio.timeout(patience):
                 return await self._take(caller, weigh)

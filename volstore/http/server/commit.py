@@ -28,7 +28,7 @@ from volstore.core.store.outcomes import TOO_MANY_OF_ONE, Idempotency, Outcome
 from volstore.core.wording import for_people, not_found
 from volstore.http.auth.audit import NOT_AUDITED
 from volstore.http.auth.caller import ANYBODY, Denied, permission_denied
-from volstore.http.auth.rights import prepare_rights
+from volstore.http.auth.rights import prepare_rights, rights_to_prepare
 from volstore.http.json.replies import Json, Reply
 from volstore.http.limits.table import LIGHT_BODY
 from volstore.http.server.call import Call
@@ -271,14 +271,18 @@ def _key(call: Call) -> Idempotency | None:
 async def _authorize(call: Call, command: Command) -> None:
     """Check the rights in this server's state. If that refuses, check again after a barrier, because the token may just
     have been made through another server. The rights are checked once more when the command is applied."""
-    rights_prepared = partial(prepare_rights, call.caller, lambda: call.service.registry.state, call.wait_for_slice)
-    await rights_prepared()
+    if rights_to_prepare(call.caller, call.service.registry.state):
+        await _prepare_rights(call)
     try:
         _check_rights(call, command)
     except Denied:
         await call.barrier()
-        await rights_prepared()
+        await _prepare_rights(call)
         _check_rights(call, command)
+
+
+def _prepare_rights(call: Call) -> Awaitable[None]:
+    return prepare_rights(call.caller, lambda: call.service.registry.state, call.wait_for_slice)
 
 
 def _check_rights(call: Call, command: Command) -> None:

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.audit import NOT_AUDITED, AuditedRequest, AuditLog
 from volstore.http.auth.authorize import never_as_gone, text_of
-from volstore.http.auth.caller import HttpCaller, secret_of
+from volstore.http.auth.caller import HttpCaller, KnownTokens, secret_of
 from volstore.http.auth.csrf import BOOTSTRAP, refuse_strangers, shared_with
 from volstore.http.auth.rights import nothing
 from volstore.http.json.parameters import Parameters
@@ -52,6 +52,7 @@ class Stages:
     """The parts of a server that each request passes, and that endpoints don't see."""
 
     router: Router
+    tokens: KnownTokens
     rate: Rate
     bodies: Bodies
     pipeline: Pipeline
@@ -179,7 +180,8 @@ class Exchange:
     def _identify(self, secret: str, endpoint: Endpoint) -> HttpCaller:
         """Find out who asks, and count the request against that caller's rate."""
         registry, restricted = self._service.registry, self._service.settings.acl_enabled
-        caller = HttpCaller(secret, self._request.remote or "", restricted=restricted, clock=registry.log_now)
+        address, tokens = self._request.remote or "", self._stages.tokens
+        caller = HttpCaller(secret, address, restricted=restricted, clock=registry.log_now, tokens=tokens)
         if secret and endpoint.need is nothing and isinstance(endpoint, Write):
             caller.drop_if_unknown(registry.state)
         if restricted and not self._path.startswith(HEALTH):

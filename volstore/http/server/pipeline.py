@@ -9,12 +9,13 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError, NoLeader
 from volstore.http.auth.authorize import admit, authorize
 from volstore.http.auth.caller import Denied
-from volstore.http.auth.rights import prepare_rights
+from volstore.http.auth.rights import prepare_rights, rights_to_prepare
 from volstore.http.json.parameters import WAIT_JITTER
 from volstore.http.json.replies import Reply, refusal
 from volstore.http.limits.capacity import WaitersOfCallers
@@ -41,11 +42,11 @@ class Pipeline:
         self._random = random
         self._waiters = waiters
 
-    async def admit(self, endpoint: Endpoint, call: Call) -> None:
+    def admit(self, endpoint: Endpoint, call: Call) -> Awaitable[None]:
         """Check the caller before its body is read, because the body may be large. The rights for a write are fully
         known only with its command. Raises ApiError 403, and NoLeader if the rights can't be decided without a
         leader."""
-        await self._here(call, lambda state: admit(call, endpoint, state), patient=isinstance(endpoint, Read | Write))
+        return self._here(call, partial(admit, call, endpoint), patient=isinstance(endpoint, (Read, Write)))
 
     def run(self, endpoint: Endpoint, call: Call) -> Awaitable[Reply]:
         if isinstance(endpoint, Write):
@@ -81,34 +82,15 @@ class Pipeline:
         query = endpoint.ask(call)
         if isinstance(query, Reply):
             return query
-        registry, contact = call.service.registry, None
-        blocks = index and endpoint.blocking
-        if not (blocks and await self._may_wait_at_once(endpoint, call)):
-            contact = await self._authorized(endpoint, call)
-        began = _now() if blocks else 0.0
-        unknown = False
-        if blocks and index > registry.state.index:
-            unknown = await _never_had(call, index, wait)
-            if call.query.stale or call.query.max_stale is not None:
-                # The state has aged while the leader was asked, so its freshness must be measured again.
-                contact = None
-        if unknown:
-            if "changes" in endpoint.known and call.query.flag("changes"):
-                raise ApiError(410, f"this cluster has never had index {index}: read the whole list again")
-            wait = min(wait, UNKNOWN_INDEX_WAIT)
-        if blocks and call.caller.may_wait(registry.state):
-            until = began + wait * (1 + self._random() * WAIT_JITTER)
-            with self._waiters.one(call.caller.name(registry.state)):
-                contact = await self._wait(endpoint, query, index, until, call) or contact
-            if contact is not None:
-                await _prepare_rights(call)
-                authorize(call, endpoint, registry.state)
+        contact, unknown = None, False
+        if index and endpoint.blocking:
+            contact, unknown = await self._block(endpoint, query, index, wait, call)
         if contact is None:
             contact = await self._authorized(endpoint, call)
         if endpoint.reveals:
             await call.audited.attempted()
-        state = registry.state
-        headers = freshness(max(state.index, 1), contact)
+        state = call.service.registry.state
+        headers = freshness(state.index or 1, contact)
         if unknown and index > state.index:
             headers[UNKNOWN_INDEX] = str(index)
         try:
@@ -126,14 +108,40 @@ class Pipeline:
         reply.headers = {**reply.headers, **headers} if reply.headers else headers
         return reply
 
+    async def _block(
+        self, endpoint: Read, query: Query, index: int, wait: float, call: Call
+    ) -> tuple[Contact | None, bool]:
+        """Let a blocking query wait. Returns the barrier for its answer, or None if it still needs one, and whether the
+        cluster has never had `index`."""
+        registry, contact, unknown = call.service.registry, None, False
+        if not await self._may_wait_at_once(endpoint, call):
+            contact = await self._authorized(endpoint, call)
+        began = _now()
+        if index > registry.state.index:
+            unknown = await _never_had(call, index, wait)
+            if call.query.stale or call.query.max_stale is not None:
+                # The state has aged while the leader was asked, so its freshness must be measured again.
+                contact = None
+        if unknown:
+            if "changes" in endpoint.known and call.query.flag("changes"):
+                raise ApiError(410, f"this cluster has never had index {index}: read the whole list again")
+            wait = min(wait, UNKNOWN_INDEX_WAIT)
+        if call.caller.may_wait(registry.state):
+            until = began + wait * (1 + self._random() * WAIT_JITTER)
+            with self._waiters.one(call.caller.name(registry.state)):
+                contact = await self._wait(endpoint, query, index, until, call) or contact
+            if contact is not None:
+                await _prepare_rights(call)
+                authorize(call, endpoint, registry.state)
+        return contact, unknown
+
     async def _authorized(self, endpoint: Read, call: Call) -> Contact:
         """Pass the barrier, and then check the rights on the current state."""
         contact = await self._barrier(call)
         if endpoint.is_costly or (call.takes_turns() and call.is_in_a_crowd()):
             await call.wait_for_slice()
-        if not call.caller.restricted:
-            return contact
-        await _prepare_rights(call)
+        if rights_to_prepare(call.caller, call.service.registry.state):
+            await _prepare_rights(call)
         try:
             authorize(call, endpoint, call.service.registry.state)
         except Denied:
@@ -202,7 +210,8 @@ class Pipeline:
         if not call.caller.restricted:
             return
         registry = call.service.registry
-        await _prepare_rights(call)
+        if rights_to_prepare(call.caller, registry.state):
+            await _prepare_rights(call)
         try:
             allow(registry.state)
         except Denied as denied:
