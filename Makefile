@@ -161,6 +161,7 @@ nightly: $(READY)
 	$(BIN)/python -m tests.bench.costs --search 20
 	$(BIN)/python -m tests.bench.costs --acl
 	$(BIN)/python -m tests.bench.large_state
+	$(BIN)/python -m tests.bench.instructions
 	FUZZ=100 $(BIN)/python -m pytest tests/http/server/test_fuzz.py -k refused_body
 	FUZZ=100 $(BIN)/python -m pytest tests/http/wire/test_raw_fuzz.py
 	$(MAKE) test-machines LAB_DEBIAN=12 ARGS=--resume

@@ -22,6 +22,7 @@ _PUT = b"\x0a\x03key\x12\x90\x03" + b"x" * 400
 
 
 def wrk(script: str, url: str, clients: int, seconds: int, *arguments: str) -> Figures:
+    """This generator also returns the number of `requests`."""
     file = str(Path(__file__).with_name(script))
     command = ["wrk", "-t1", f"-c{clients}", f"-d{seconds}s", "--timeout", "10s", "-s", file]
     command += ["-H", f"X-Nomad-Token: {TOKEN}", "-H", "Content-Type: application/json", url, "--"]
@@ -31,9 +32,10 @@ def wrk(script: str, url: str, clients: int, seconds: int, *arguments: str) -> F
         raise RuntimeError(f"{figures['bad']:.0f} requests failed: {done.stdout}")
     if not figures["requests"]:
         raise RuntimeError(
-            f"no request was answered in {seconds} s, which include {clients} TLS handshakes: raise --seconds"
+            f"{url} answered no request in {seconds} s, which include {clients} TLS handshakes: raise --seconds"
         )
-    return {"per_s": figures["requests"] / figures["seconds"], "p50_ms": figures["p50_ms"], "p99_ms": figures["p99_ms"]}
+    counted = {name: figures[name] for name in ("requests", "p50_ms", "p99_ms")}
+    return {"per_s": figures["requests"] / figures["seconds"], **counted}
 
 
 def grpc_puts(url: str, clients: int, seconds: int) -> Figures:

@@ -23,14 +23,15 @@ from statistics import median
 
 import aiohttp
 
+from tests.bench.bare import BareAgent, bare
 from tests.bench.bodies import as_go_sends_it
 from tests.bench.connections import request
 from tests.bench.etcd import etcd, etcd_leader, etcd_version
-from tests.bench.installed import bootstrap, client_session, installed, with_plain_http
+from tests.bench.installed import bootstrap, certificates, client_session, installed, with_plain_http
 from tests.bench.loads import apart, grpc_puts, wrk
 from tests.bench.nomad import NomadAgent, nomad, nomad_version, run_plugin
 from tests.bench.options import Options
-from tests.bench.processes import resident_mib
+from tests.bench.processes import processor_seconds, resident_mib
 from tests.bench.programs import ensure
 from tests.bench.report import Figures, Row, short
 from tests.process.agents import Agent, add_plugin, get, until
@@ -49,10 +50,13 @@ Puts = Callable[[int, int], Figures]
 
 
 class Servers:
-    """Three of either kind: both have Nomad's API."""
+    """Three servers of volstore or of Nomad, which have the same API. Bare servers only take the loads."""
 
-    def __init__(self, session: aiohttp.ClientSession, agents: Sequence[Agent | NomadAgent], seconds: int) -> None:
+    def __init__(
+        self, session: aiohttp.ClientSession, agents: Sequence[Agent | NomadAgent | BareAgent], seconds: int
+    ) -> None:
         self._session, self._agents, self._seconds = session, agents, seconds
+        self.leader, self.follower = agents[:2]
 
     async def find_leader(self) -> None:
         """Return when all name the same one."""
@@ -78,6 +82,13 @@ class Servers:
     def mib(self) -> float:
         return resident_mib(agent.process.pid for agent in self._agents)
 
+    def timed(self, load: Load) -> Figures:
+        """Run `load`, and add `cpu_us`: the processor time of all three servers together for one request."""
+        pids = [agent.process.pid for agent in self._agents]
+        before = processor_seconds(pids)
+        found = load()
+        return {**found, "cpu_us": (processor_seconds(pids) - before) * 1e6 / found["requests"]}
+
     def reads(self, path: str, clients: int, *, at_follower: bool = False) -> Figures:
         return wrk("once.lua", (self.follower if at_follower else self.leader).url, clients, self._seconds, "GET", path)
 
@@ -87,7 +98,8 @@ class Servers:
             runs = list(
                 pool.map(lambda agent: wrk("once.lua", agent.url, clients, self._seconds, "GET", path), self._agents)
             )
-        return {"per_s": sum(run["per_s"] for run in runs), "p99_ms": max(run["p99_ms"] for run in runs)}
+        sums = {name: sum(run[name] for run in runs) for name in ("per_s", "requests")}
+        return {**sums, "p99_ms": max(run["p99_ms"] for run in runs)}
 
     def registers(self, clients: int, *, at_follower: bool = False) -> Figures:
         url = (self.follower if at_follower else self.leader).url
@@ -159,6 +171,13 @@ def _row(case: str, ours: Figures, theirs: Figures, peer: str = "") -> Row:
     return Row(case, ours["per_s"], "/s", theirs["per_s"], note=note)
 
 
+def _nomad_row(case: str, ours: Figures, theirs: Figures, floor: Figures | None = None) -> Row:
+    more = f"; CPU {short(ours['cpu_us'])} and {short(theirs['cpu_us'])} µs"
+    if floor is not None:
+        more += f"; bare aiohttp {short(floor['per_s'])}/s with {short(floor['cpu_us'])} µs"
+    return _row(case, ours, theirs, more)
+
+
 def against_nomad(options: Options) -> Iterator[Row]:
     version = nomad_version(options.nomad)
     if ensure("wrk"):
@@ -188,24 +207,31 @@ async def _against_nomad(options: Options, version: str) -> list[Row]:
     with ExitStack() as stack:
         async with client_session() as session:
             both = await _beside_nomad(session, stack, options)
+            with_floor = (*both, Servers(session, stack.enter_context(bare(certificates(), 3)), options.seconds))
 
-            async def rate(case: str, load: Callable[..., Figures], *given: object, **more: bool) -> Row:
+            async def rate(case: str, sides: Sequence[Servers], load: Callable[[Servers], Figures]) -> Row:
                 for servers in both:
                     await servers.find_leader()
-                found = await _in_turn([partial(load, servers, *given, **more) for servers in both], options.rounds)
-                return _row(case, *found)
+                loads = [partial(servers.timed, partial(load, servers)) for servers in sides]
+                return _nomad_row(case, *await _in_turn(loads, options.rounds))
 
             case = f"memory of the largest server with {listed:,} volumes"
             memory = Row(case, both[0].mib(), " MiB", both[1].mib(), note=f"Nomad {version}")
             reads = [
-                await rate("reads at the leader, 32 clients", Servers.reads, _ONE, 32),
-                await rate("reads, 32 clients on each of the three servers", Servers.reads_at_all, _ONE, 32),
-                await rate("reads through a follower, 32 clients", Servers.reads, _ONE, 32, at_follower=True),
-                await rate(f"lists of {listed:,} volumes, 8 clients", Servers.reads, _LIST, 8),
+                await rate("reads at the leader, 32 clients", with_floor, lambda side: side.reads(_ONE, 32)),
+                await rate(
+                    "reads, 32 clients on each of the three servers",
+                    with_floor,
+                    lambda side: side.reads_at_all(_ONE, 32),
+                ),
+                await rate(
+                    "reads through a follower, 32 clients", both, lambda side: side.reads(_ONE, 32, at_follower=True)
+                ),
+                await rate(f"lists of {listed:,} volumes, 8 clients", both, lambda side: side.reads(_LIST, 8)),
             ]
             return [
-                await rate("registers, 1 client", Servers.registers, 1),
-                await rate("registers, 32 clients", Servers.registers, 32),
+                await rate("registers, 1 client", both, lambda side: side.registers(1)),
+                await rate("registers, 32 clients", with_floor, lambda side: side.registers(32)),
                 *reads,
                 memory,
             ]
@@ -215,8 +241,8 @@ async def _plain_reads(options: Options) -> Row:
     with ExitStack() as stack:
         async with client_session() as session:
             both = await _beside_nomad(session, stack, options, plain=True)
-            found = await _in_turn([partial(servers.reads, _ONE, 32) for servers in both], options.rounds)
-            return _row("plain reads at the leader, 32 clients", *found)
+            loads = [partial(servers.timed, partial(servers.reads, _ONE, 32)) for servers in both]
+            return _nomad_row("plain reads at the leader, 32 clients", *await _in_turn(loads, options.rounds))
 
 
 def lost_leaders(options: Options) -> list[Row]:
