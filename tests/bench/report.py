@@ -33,7 +33,7 @@ class Row:
         if self.most is None:
             return ""
         unit = self.unit if self.beside is None else ""
-        return f"≤ {self.most:,g}{unit}, {'met' if self.judged <= self.most else '**missed**'}"
+        return f"≤ {self.most:,.10g}{unit}, {'met' if self.judged <= self.most else '**missed**'}"
 
     def cells(self) -> list[str]:
         compared = ["", ""] if self.beside is None else [short(self.beside) + self.unit, short(self.judged)]
