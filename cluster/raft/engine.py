@@ -8,7 +8,7 @@ caller gives the time with every call, sends what `take_messages` returns, and c
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -271,13 +271,15 @@ class Leadership:
     def send_round(self) -> None:
         """Start a round: send append_entries to each member, with the entries that it lacks or as a heartbeat."""
         engine = self._engine
-        if not engine.leads:
-            return
+        if engine.leads:
+            self._next_heartbeat = engine.now + engine.timing.heartbeat
+            self._send_round_to(self.progress)
+
+    def _send_round_to(self, peers: Iterable[str]) -> None:
         self._round += 1
-        self._round_times.sent(self._round, engine.now)
-        self._next_heartbeat = engine.now + engine.timing.heartbeat
+        self._round_times.sent(self._round, self._engine.now)
         made: dict[tuple[int, bool], Frame] = {}
-        for peer in self.progress:
+        for peer in peers:
             self.send_to(peer, made)
 
     def send_to(self, peer: str, made: dict[tuple[int, bool], Frame] | None = None) -> None:
@@ -339,7 +341,7 @@ class Leadership:
         # hole "old acknowledgements").
         sent_at = self._round_times.of(round_)
         if round_ <= self._round:
-            progress.answered(round_, sent_at)
+            progress.answered(round_, sent_at, engine.now)
         if ok:
             match = engine.raft.acknowledged(engine.now, peer, index, progress.contact)
             progress.acknowledged(match)
@@ -399,12 +401,16 @@ class Leadership:
 
         INTERNALS.md, "Why a follower's question can replace a round", says why that is safe.
         """
+
+        def answer_and_tell(index: int | None) -> None:
+            answer(index)
+            self.tell_commit((peer,))  # The reads wait until `peer` has applied that index.
+
         engine = self._engine
         if engine.leads and engine.commit_index >= self.first_index and self._is_majority_with(peer):
-            answer(engine.commit_index)
-            self.tell_commit((peer,))  # The reads wait until `peer` has applied that index.
+            answer_and_tell(engine.commit_index)
         else:
-            self.read(answer)
+            self.read(answer_and_tell)
 
     def _is_majority_with(self, peer: str) -> bool:
         voters = self._engine.configuration.voters
@@ -423,7 +429,19 @@ class Leadership:
             if not self._reads.wants_round:
                 return
             self._reads.begin(self._round + 1, engine.commit_index)
-            self.send_round()
+            self._send_round_for_reads(voters)
+
+    def _send_round_for_reads(self, voters: tuple[str, ...]) -> None:
+        """Send a round to only as many voters as a majority needs: those that were first to answer the latest round.
+
+        If one of them is silent, the next heartbeat serves the reads, because it goes to all members. That heartbeat is
+        brought forward, so that it comes within one interval even though it has to wait for a tick.
+        """
+        engine, progress = self._engine, self.progress
+        others = [peer for peer in voters if peer in progress and peer in engine.connected]
+        others.sort(key=lambda peer: (-progress[peer].round, progress[peer].answered_at))
+        self._next_heartbeat = min(self._next_heartbeat, engine.now + engine.timing.heartbeat / 2)
+        self._send_round_to(others[: majority(len(voters)) - 1])
 
     def _round_of(self, voter: str) -> int:
         return self._round if voter == self._engine.name else self.progress[voter].round

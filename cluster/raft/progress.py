@@ -48,8 +48,8 @@ class Progress:
     - `round` and `contact` never decrease. `contact` is never later than the time when `round` was sent (see
       INTERNALS.md, hole "old acknowledgements").
 
-    `round` is the last round that it answered, `contact` when that was sent (seconds). `commit_sent` is the last commit
-    index that was sent to it.
+    `round` is the last round that it answered, `contact` when that was sent, and `answered_at` when its first answer to
+    that round arrived (seconds). `commit_sent` is the last commit index that was sent to it.
     """
 
     next: int
@@ -57,6 +57,7 @@ class Progress:
     state: State = PROBE
     unacknowledged: deque[int] = field(default_factory=deque)
     round: int = 0
+    answered_at: float = 0.0
     commit_sent: int = 0
 
     @property
@@ -89,10 +90,10 @@ class Progress:
         self.next = last + 1
         self.unacknowledged.append(last)
 
-    def answered(self, round_: int, contact: float) -> None:
-        """Note that the member has answered `round_`, which was sent at the time `contact` or later."""
+    def answered(self, round_: int, contact: float, now: float) -> None:
+        """Note that the member has now answered `round_`, which was sent at the time `contact` or later."""
         if round_ > self.round:
-            self.round = round_
+            self.round, self.answered_at = round_, now
         if contact > self.contact:
             self.contact = contact
 

@@ -35,6 +35,8 @@ class Seen:
     stepped_down: float | None = None
     led: bool = False
     led_since: float = 0.0
+    held: tuple[Frame, ...] = ()
+    """The messages that still waited for the disk when it began to lead."""
     configuration: Configuration | None = None
     matches: dict[str, tuple[int, bytes, int]] = field(default_factory=dict)
     """Of each member: the term, its disk, and what the leader knew to be on it."""
@@ -190,6 +192,7 @@ class Observer:
                 self.majorities.check_election(server, node)
                 seen.matches.clear()
                 seen.led_since = self._world.scheduler.now
+                seen.held = tuple(message.frame for message in (*node.persistence._syncing, *node.persistence._held))
             else:
                 seen.stepped_down = server.loop.time()
         if engine.configuration is not seen.configuration:
@@ -312,6 +315,8 @@ class Observer:
         seen = self._seen[server.name]
         if seen.stepped_down is None or server.loop is None or frame[5]:
             return
+        if any(frame is earlier for earlier in seen.held):
+            return  # It asked before it led, and a slow disk has held the request back.
         waited = server.loop.time() - seen.stepped_down
         if waited < self._world.timing.election_min - _EPSILON:
             self._violated("fresh time-out", f"{server.name} asks for votes {waited:.4f} s after it stepped down")

@@ -16,7 +16,7 @@ import pytest
 
 from cluster.api import LogError, Member, NoLeader, ReadMode
 from cluster.log import ReplicatedLog
-from cluster.raft.engine import Engine
+from cluster.raft.engine import Engine, Leadership
 from cluster.raft.membership import Configuration
 from cluster.raft.progress import Answer
 from tests.simulation.faults import KINDS, Act, Fault
@@ -56,8 +56,11 @@ def draw_reads(seed: int, mistake: Hole | None = None) -> Plan:
 
 
 def _lead_as_released(patch: pytest.MonkeyPatch, old: frozenset[str]) -> None:
-    """The servers in `old` start a round for every question, as 0.6.0 does. As followers, the two builds are alike."""
-    read_for = Engine.read_for
+    """The servers in `old` answer every question after a round to all members, as 0.6.0 does.
+
+    As followers, the two builds are alike.
+    """
+    read_for, round_for_reads = Engine.read_for, Leadership._send_round_for_reads
 
     def either(self: Engine, now: float, peer: str, answer: Answer) -> None:
         if self.name in old:
@@ -65,7 +68,14 @@ def _lead_as_released(patch: pytest.MonkeyPatch, old: frozenset[str]) -> None:
         else:
             read_for(self, now, peer, answer)
 
+    def either_round(self: Leadership, voters: tuple[str, ...]) -> None:
+        if self._engine.name in old:
+            self.send_round()
+        else:
+            round_for_reads(self, voters)
+
     patch.setattr(Engine, "read_for", either)
+    patch.setattr(Leadership, "_send_round_for_reads", either_round)
 
 
 def _lived(world: World, plan: Plan) -> Result:

@@ -21,7 +21,7 @@ def test_one_message_is_sent_until_the_first_answer_and_then_a_window() -> None:
     assert progress.may_send_entries(2)
     progress.sent(3)
     assert not progress.may_send_entries(2)
-    progress.answered(1, contact=0.5)
+    progress.answered(1, contact=0.5, now=0.6)
     progress.acknowledged(3)
     progress.matched(3)
     assert not progress.needs_snapshot
@@ -29,7 +29,7 @@ def test_one_message_is_sent_until_the_first_answer_and_then_a_window() -> None:
     assert progress.may_send_entries(2)
     progress.sent(5)
     assert not progress.may_send_entries(2)
-    progress.answered(3, contact=0.7)
+    progress.answered(3, contact=0.7, now=0.8)
     assert not progress.may_send_entries(2)
     progress.acknowledged(4)
     assert progress.may_send_entries(2)
