@@ -79,6 +79,7 @@ _COMMANDS = {
         "version": "volstore.cli:version",
     },
 }
+_MODULES = {name: place for some in _COMMANDS.values() for name, place in some.items()}
 
 
 def _print_version(ctx: click.Context, parameter: click.Parameter | None, value: bool) -> None:
@@ -89,7 +90,7 @@ def _print_version(ctx: click.Context, parameter: click.Parameter | None, value:
         ctx.exit()
 
 
-@click.group(cls=LazyGroup, modules=_COMMANDS, context_settings=HELP_OPTIONS, epilog=_EPILOG)
+@click.group(cls=LazyGroup, titles=_COMMANDS, modules=_MODULES, context_settings=HELP_OPTIONS, epilog=_EPILOG)
 @click.option(
     "-v",
     "--version",

@@ -9,7 +9,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from volstore.cli.volumes.views import show_host_volume
-from volstore.cli_common.arguments import Group, SingleDash, connected, output_options, reading
+from volstore.cli_common.arguments import LazyGroup, SingleDash, connected, output_options, reading
 from volstore.cli_common.output import Failed, Form, complain, echo, failing, show_warnings, table
 from volstore.cli_common.paging import Paging, list_options
 from volstore.cli_common.short_ids import only_one, with_whole_id
@@ -22,8 +22,11 @@ _WAIT = "20s"
 """Each blocking query waits for so long, and is then repeated."""
 
 
-class VolumeGroup(Group):
+class VolumeGroup(LazyGroup):
     """The group `volume`, which tells the two-word verb `volume claim list` from `volume claim VOLUME ALLOCATION`."""
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return sorted(super().list_commands(ctx))
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
@@ -182,6 +185,3 @@ def delete_claim(client: SyncClient, claim_id: str, yes: bool) -> None:
     with failing("deleting claim"):
         whole = with_whole_id(claim_id, remove, find)
     echo(f"Task group host volume claim {whole} successfully deleted")
-
-
-COMMANDS = (list_claims, delete_claim)

@@ -21,7 +21,15 @@ import click
 from click.shell_completion import CompletionItem
 
 from volstore.cli_common import contexts
-from volstore.cli_common.names import FIRST_SCREENS, INSTEAD, INSTEAD_OF_FLAGS, SAME_AS, SECOND_NAMES, SYNONYMS
+from volstore.cli_common.names import (
+    FIRST_SCREENS,
+    INSTEAD,
+    INSTEAD_OF_FLAGS,
+    SAME_AS,
+    SECOND_NAMES,
+    SUMMARIES,
+    SYNONYMS,
+)
 from volstore.cli_common.output import FORMS, Failed, complain, echo, read_form, show_warnings
 from volstore.client import ClientError, Connection, SyncClient, from_environment
 from volstore.common.text_files import Unreadable, decode
@@ -276,13 +284,11 @@ class Commands(SingleDash, click.Group):
                     formatter.write_dl(rows)
 
     def _summary(self, ctx: click.Context, name: str) -> str:
-        """`name` is a command of this group, or a subgroup and one of its commands, as in `node fence`."""
+        """`name` is a command of this group. If `SUMMARIES` has it, it may be one of a subgroup, as in `node fence`."""
+        if summary := SUMMARIES.get(_words(ctx, name)):
+            return summary
         command = self.get_command(ctx, name)
-        if command is None:
-            first, _, rest = name.partition(" ")
-            subgroup = self.get_command(ctx, first)
-            assert isinstance(subgroup, Commands), name
-            return subgroup._summary(ctx, rest)
+        assert command is not None, name
         return command.get_short_help_str()
 
     def resolve_command(
@@ -330,31 +336,30 @@ class Commands(SingleDash, click.Group):
         return ""
 
 
-class LazyGroup(Commands):
-    """A group that imports the module of a command when the command is used."""
-
-    def __init__(self, *args: Any, modules: Mapping[str, Mapping[str, str]], **kwargs: Any) -> None:
-        """`modules` has, for each title in the help, the names of its commands and their places as
-        "module:attribute"."""
-        super().__init__(*args, titles=modules, **kwargs)
-        self._modules = {name: place for some in modules.values() for name, place in some.items()}
-
-    def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(self._modules)
-
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name not in self._modules:
-            return None
-        module, _, attribute = self._modules[cmd_name].partition(":")
-        command = getattr(importlib.import_module(module), attribute)
-        assert isinstance(command, click.Command)
-        return command
-
-
 class Group(Commands):
     """A group whose commands are all loaded with it."""
 
     command_class = SingleDash
+
+
+class LazyGroup(Group):
+    """A group with further commands, whose modules it imports when they are used."""
+
+    def __init__(self, *args: Any, modules: Mapping[str, str], **kwargs: Any) -> None:
+        """`modules` has the names of the further commands, and their places as "module:attribute"."""
+        super().__init__(*args, **kwargs)
+        self._modules = modules
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return [*super().list_commands(ctx), *self._modules]
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        if cmd_name not in self._modules:
+            return super().get_command(ctx, cmd_name)
+        module, _, attribute = self._modules[cmd_name].partition(":")
+        command = getattr(importlib.import_module(module), attribute)
+        assert isinstance(command, click.Command)
+        return command
 
 
 _CONNECTION_OPTIONS = (

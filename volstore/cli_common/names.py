@@ -54,6 +54,31 @@ FIRST_SCREENS = {
 }
 """Each of these fits on a terminal of 80 columns and 40 lines. `--help-all` lists all commands of the group."""
 
+SUMMARIES = {
+    "status": "Show problems, hosts, storage, services and backups.",
+    "volume": "Create, show, snapshot and delete volumes.",
+    "volume backup": "Back up the data on volumes, with restic.",
+    "service": "Install, move and stop services that fail over.",
+    "run": "Run a command on a volume, or wait as its standby.",
+    "mount": "Mount a volume on this host.",
+    "unmount": "Unmount a volume, and release it.",
+    "ui": "Open the web console, signed in with your token's rights.",
+    "operator health": "Show the state of every server and all problems (exit code 1 if there are any).",
+    "node doctor": "Check this host, and say what to do.",
+    "node fence": "Free the volumes of a host that is off, or have it switched off.",
+    "notify": "Get a message when something is wrong.",
+    "setup": "Make this machine a server or a node of a secured cluster.",
+    "node": "Show, drain, fence and remove the hosts that use volumes.",
+    "server": "List and remove the servers of the cluster.",
+    "class": "Manage classes, which hold the settings of new volumes.",
+    "context": "Name clusters, and choose the one that commands use.",
+    "acl": "Manage tokens, and the policies that give them rights.",
+    "operator": "Back up the registry, and check and repair the servers.",
+    "drill": "Rehearse a failure, and measure what users would feel.",
+}
+"""The summaries of the commands that `volstore --help` shows, so that it needn't import those commands. Each is a copy
+of the command's own summary, and `tests/cli/test_start.py` compares the two."""
+
 SECOND_NAMES = {
     "agent-info": "operator health",
     "apply": "volume apply",

@@ -1,9 +1,10 @@
-"""The options that all list commands share: a filter and pages, spelled as in Nomad, and an order."""
+"""The options that all list commands share: a filter and pages, spelled as in Nomad, and an order. `listed` reads
+all pages of a list."""
 
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from operator import methodcaller
 from typing import Any
@@ -12,6 +13,18 @@ import click
 
 from volstore.cli_common.output import complain
 from volstore.client import SyncClient
+
+_LARGE_PAGE = "1000"
+
+
+def listed(client: SyncClient, path: str, **parameters: str) -> Iterator[dict[str, Any]]:
+    """Yield all rows of a list, and fetch them page by page. Raises ClientError."""
+    token = ""
+    while True:
+        rows, token = client.page(path, {**parameters, "per_page": _LARGE_PAGE, "next_token": token})
+        yield from rows
+        if not token:
+            return
 
 
 @dataclass(frozen=True, slots=True)

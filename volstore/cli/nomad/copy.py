@@ -20,8 +20,9 @@ from urllib.parse import urlencode
 
 from volstore.cli.nodes.heartbeats import Heartbeats
 from volstore.cli.volumes.bulk import Outcome, batches, deregister, register
-from volstore.cli.volumes.definitions import SAME, Change, Key, change, each, listed, read_volume
+from volstore.cli.volumes.definitions import SAME, Change, Key, change, each, read_volume
 from volstore.cli_common.output import Failed, complain
+from volstore.cli_common.paging import listed
 from volstore.client import BadAnswer, ClientError, HttpError, SyncClient, Unreachable, segment
 from volstore.core.volumes.rows import REDACTED
 from volstore.formats.hcl.volume_file import definition

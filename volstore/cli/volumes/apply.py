@@ -25,12 +25,12 @@ from volstore.cli.volumes.definitions import (
     Key,
     change,
     definitions_of_backup,
-    listed,
     read_definitions,
 )
 from volstore.cli.volumes.readings import Readings
 from volstore.cli_common.arguments import LARGEST_FILE_BYTES, SingleDash, complete_volume, connected, read_file
 from volstore.cli_common.output import FORMS, Failed, complain, echo, failing, write_private
+from volstore.cli_common.paging import listed
 from volstore.cli_common.terminal import progress
 from volstore.client import ClientError, SyncClient
 from volstore.common.text import printable

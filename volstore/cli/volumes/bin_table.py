@@ -9,8 +9,8 @@ from contextlib import redirect_stdout
 from datetime import UTC, datetime
 from typing import Any
 
-from volstore.cli.volumes.definitions import listed
 from volstore.cli_common.output import ago, bytes_text, complain, table
+from volstore.cli_common.paging import listed
 from volstore.client import HttpError, SyncClient
 from volstore.common.text import command_line
 

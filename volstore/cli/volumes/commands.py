@@ -1,31 +1,17 @@
 """`volstore volume`: registers, shows and deregisters volumes. The group's other verbs are in the neighbouring modules
-and in `cli/claims.py`, and are added here."""
+and in `cli/claims.py`, and are imported when they are used."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 import click
 
-from volstore.cli.attachments.standbys import move, show_standbys
-from volstore.cli.claims import claim, detach, release
-from volstore.cli.history import history, show_latest
-from volstore.cli.host_volumes import COMMANDS as HOST_VOLUME_COMMANDS
 from volstore.cli.host_volumes import VolumeGroup, host_volume_id, policy_override, register_host_volume
 from volstore.cli.volumes import overview, views
-from volstore.cli.volumes.apply import apply, export
-from volstore.cli.volumes.backups import backup
-from volstore.cli.volumes.copies import copy
-from volstore.cli.volumes.facts import VERBS as FACT_VERBS
-from volstore.cli.volumes.facts import failover, show_facts, show_failover
-from volstore.cli.volumes.kept import VERBS as KEPT_VERBS
-from volstore.cli.volumes.lifecycle import create, delete, expand, show_lifecycle
-from volstore.cli.volumes.operations import operation
 from volstore.cli.volumes.samples import HOST_HCL, HOST_JSON, SAMPLE_HCL, SAMPLE_JSON
-from volstore.cli.volumes.snapshots import snapshot
 from volstore.cli.volumes.waits import once_unmounted
 from volstore.cli_common import output
 from volstore.cli_common.arguments import complete_volume, connected, output_options, read_file, reading
@@ -42,9 +28,34 @@ _TITLES = {
     "Who has a volume": ("claim", "release", "detach", "move", "failover"),
     "Host volumes of Nomad's jobs": ("claim list", "claim delete"),
 }
+_MODULES = {
+    "create": "volstore.cli.volumes.lifecycle:create",
+    "expand": "volstore.cli.volumes.lifecycle:expand",
+    "delete": "volstore.cli.volumes.lifecycle:delete",
+    "snapshot": "volstore.cli.volumes.snapshots:snapshot",
+    "backup": "volstore.cli.volumes.backups:backup",
+    "copy": "volstore.cli.volumes.copies:copy",
+    "operation": "volstore.cli.volumes.operations:operation",
+    "protect": "volstore.cli.volumes.facts:protect",
+    "unprotect": "volstore.cli.volumes.facts:unprotect",
+    "failover": "volstore.cli.volumes.facts:failover",
+    "restore": "volstore.cli.volumes.kept:restore",
+    "revert": "volstore.cli.volumes.kept:revert",
+    "bin": "volstore.cli.volumes.kept:bin_group",
+    "kept": "volstore.cli.volumes.kept:kept_group",
+    "apply": "volstore.cli.volumes.apply:apply",
+    "export": "volstore.cli.volumes.apply:export",
+    "claim": "volstore.cli.claims:claim",
+    "release": "volstore.cli.claims:release",
+    "detach": "volstore.cli.claims:detach",
+    "history": "volstore.cli.history:history",
+    "move": "volstore.cli.attachments.standbys:move",
+    "claim list": "volstore.cli.host_volumes:list_claims",
+    "claim delete": "volstore.cli.host_volumes:delete_claim",
+}
 
 
-@click.group(cls=VolumeGroup, titles=_TITLES)
+@click.group(cls=VolumeGroup, titles=_TITLES, modules=_MODULES)
 def volume() -> None:
     """Create, show, snapshot and delete volumes.
 
@@ -54,11 +65,6 @@ def volume() -> None:
     {{with .X}}…{{end}}, {{len .X}} and quoted text like {{"\\n"}}.
     """
 
-
-for _command in (create, expand, delete, snapshot, backup, copy, operation, *FACT_VERBS, *KEPT_VERBS):
-    volume.add_command(_command)
-for _command in (apply, claim, release, detach, export, failover, history, move, *HOST_VOLUME_COMMANDS):
-    volume.add_command(_command)
 
 _ID = click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
 
@@ -110,7 +116,10 @@ def status(
             raise click.UsageError(
                 "--plugin, --node, --filter and the options of pages are for lists; leave the ID out"
             )
-        _show_one(client, volume_id, kind, short=short, verbose=verbose, form=form)
+        # This is imported here, because it loads most of the other verbs, which a list doesn't need.
+        from volstore.cli.volumes.details import show_one
+
+        show_one(client, volume_id, kind, short=short, verbose=verbose, form=form)
         return
     if node_pool and kind == "csi":
         raise click.UsageError("--node-pool is for host volumes; CSI volumes are in no pool")
@@ -133,45 +142,6 @@ def status(
             _print_list(client, volume_type, volumes, verbose=verbose or form.wide, wide=form.wide)
             if verbose and volume_type == "csi" and client.of_volstore:
                 views.show_external(client, volumes, every=not (node_id or paging.given))
-
-
-def _show_one(
-    client: SyncClient, volume_id: str, kind: str | None, *, short: bool, verbose: bool, form: output.Form
-) -> None:
-    missing: output.NotFound | None = None
-    if kind != "host":
-        try:
-            shown = views.find_volume(client, volume_id, list_matches=form.for_people)
-            if not form.prints(shown):
-                held = None if short else overview.read_overview(client, shown["ID"], shown.get("Namespace", ""))
-                is_plain = overview.on_terminal() and not verbose and overview.is_without_scheduler(held)
-                if held and held["Overview"].get("Copies") and overview.on_terminal() and not verbose:
-                    shown["Topologies"] = None  # They are the IDs of two pools, whose hosts the copies name.
-                views.show_volume(shown, short=short, verbose=verbose, claims=not is_plain)
-                if not short:
-                    overview.show_holders(held)
-                    views.show_usage(client, shown)
-                    show_failover(client, shown)
-                    show_facts(client, shown)
-                    show_standbys(client, shown)
-                    show_lifecycle(client, shown)
-                views.show_problems(client, shown)
-                if not short:
-                    show_latest(client, shown)
-            return
-        except output.NotFound as error:
-            if kind == "csi":
-                raise
-            missing = error
-    matches = views.list_volumes(client, type="host", prefix=volume_id)
-    if missing is not None and not matches:
-        raise missing
-    exact = [item for item in matches if volume_id in (item["ID"], item["Name"])]
-    found = output.only_match(exact or matches, volume_id, "volume", partial(views.host_volume_table, verbose=True))
-    with output.failing("querying volume"):
-        shown = client.get(f"/v1/volume/host/{segment(found['ID'])}", namespace=found.get("Namespace", ""))
-    if not form.prints(shown):
-        views.show_host_volume(shown, short=short, verbose=verbose)
 
 
 def _print_list(client: SyncClient, kind: str, volumes: Sequence[dict[str, Any]], *, verbose: bool, wide: bool) -> None:

@@ -9,19 +9,20 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any, TypeVar
 
 from volstore.cli_common.output import Failed
+from volstore.cli_common.paging import listed
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import shortened
 from volstore.core.volumes.rows import READER_AS_INIT_WRITES, READER_ONLY, REDACTED, Topology, Volume, registered_modes
 from volstore.formats.hcl.volume_file import FILE_NAMES, definition
 from volstore.protocol.volume_facts import FACTS, for_the_api
 
-_PAGE = "1000"
 _AT_ONCE = 8
 """So many requests run in parallel, because reading one volume after the other would mostly wait for the network."""
 _MANY = 100
@@ -32,21 +33,8 @@ Key = tuple[str, str]
 """A volume is identified by its namespace and its ID."""
 
 
-def listed(client: SyncClient, path: str, **parameters: str) -> Iterator[dict[str, Any]]:
-    """Yield all rows of a list, and fetch them page by page. Raises ClientError."""
-    token = ""
-    while True:
-        rows, token = client.page(path, {**parameters, "per_page": _PAGE, "next_token": token})
-        yield from rows
-        if not token:
-            return
-
-
 def each(keys: Collection[Key], read: Callable[[Key], T]) -> dict[Key, T]:
     """Call `read` for each key, several at a time, and return the results by key. Raises what `read` raises."""
-    # This is imported here, because `volume status` starts faster without it.
-    from concurrent.futures import ThreadPoolExecutor
-
     pool = ThreadPoolExecutor(_AT_ONCE)
     try:
         return dict(zip(keys, pool.map(read, keys), strict=True))

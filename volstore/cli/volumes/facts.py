@@ -85,9 +85,6 @@ def unprotect(client: SyncClient, volume_id: str) -> None:
     echo(f'Volume "{volume_id}" is not protected')
 
 
-VERBS = (protect, unprotect)
-
-
 def show_failover(client: SyncClient, volume: dict[str, Any]) -> None:
     """Print a line if the volume's failover is automatic."""
     if not client.of_volstore:

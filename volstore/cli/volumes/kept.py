@@ -398,6 +398,3 @@ def delete_kept(
 def forget(client: SyncClient, volume_ids: tuple[str, ...], disk: str) -> None:
     """The same as `volume bin forget`."""
     _forget_all(client, volume_ids, disk)
-
-
-VERBS = (restore, revert, bin_group, kept_group)
