@@ -50,6 +50,8 @@ STORE_TEXT = {
     "ReportService": "A service has one text of each kind, cut to LONGEST_TEXT.",
     "ReportFindings": "It replaces the inventory of one standby, whose texts and lists are limited.",
     "ReportInventory": "It replaces the inventory of one standby, whose texts and lists are limited.",
+    "ReportRemarks": "It replaces the inventory of one standby, and a service remembers a limited number of leftovers.",
+    "AcceptServiceData": "A service remembers a limited number of accepted findings.",
     "SetServiceState": "It changes the one row of a volume's service.",
     "ForgetServiceVolume": "A service remembers a limited number of its former volumes.",
     "ReportStanding": "It replaces the standing of one standby, whose texts and addresses are limited.",

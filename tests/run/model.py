@@ -112,7 +112,9 @@ class ModelChildren:
         return process
 
     async def output_of(self, words, seconds, **how):
-        return "a file" if words[0] == "find" else await self._host.docker.answer(words[1:], seconds)
+        if words[0] == "find":
+            return "" if self._host.empty.issuperset(word for word in words if word[0] == "/") else "a file"
+        return await self._host.docker.answer(words[1:], seconds)
 
     def collect(self):
         pass
@@ -235,7 +237,7 @@ class ModelHost:
 
     `exits` has the status with which each program ends at once, or the error with which it fails to start. A program
     without a status runs on. `storage` has the errno of a write to each volume, or None if the write hangs. `clients`
-    are the command lines of Docker's clients that the command runs.
+    are the command lines of Docker's clients that the command runs. All folders have files, except those in `empty`.
     """
 
     def __init__(self, monkeypatch):
@@ -250,6 +252,7 @@ class ModelHost:
         self.exits, self.storage = {"on-start": 0, "on-stop": 0, "check": 0}, {"db": 0, "logs": 0}
         self.programs, self.uid, self.has_cgroups = {"docker", "mydb"}, 0, True
         self.seconds_since_backup, self.owner_runs_compose, self.run = 3600, False, None
+        self.empty = set()
         self._replace_the_host()
 
     # What a test does

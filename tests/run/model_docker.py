@@ -3,11 +3,13 @@
 import asyncio
 import hashlib
 import json
+import re
 from datetime import UTC, datetime
 
 from volstore.linux.engines.compose import ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL
 from volstore.linux.engines.containers import DOCKER, Container
 from volstore.linux.mounts.mountinfo import Mount
+from volstore.linux.process.workload import ExitError
 from volstore.run.containers import ticks
 
 BY_PATH = {"Source": "/srv/db", "Destination": "/data", "RW": True}
@@ -18,12 +20,17 @@ OF_PROJECT = {PROJECT_LABEL: "shop", SERVICE_LABEL: "pg", ONE_OFF_LABEL: "False"
 COMPOSE = "docker compose up"
 
 
+def part(name):
+    return OF_PROJECT | {SERVICE_LABEL: name}
+
+
 def id_of(name):
     return hashlib.sha256(name.encode()).hexdigest()
 
 
 class ModelContainer:
-    """Stands in for `Running`. A mount shows the volume db if its source ends with that name."""
+    """Stands in for `Running`. A mount shows the volume db if its source ends with that name. Docker refuses the
+    verbs in `refuses` for this container. `exit_codes` are those of its ends that Docker still has events of."""
 
     def __init__(self, host, name, mounts, image="pg", policy="no", labels=None, grace=None, is_removed=False):
         self._host, self.name, self.mounts, self.image = host, name, mounts, image
@@ -31,7 +38,7 @@ class ModelContainer:
         self.container, self.created = Container(DOCKER, id_of(name)), host.date()
         self.is_frozen = self.is_unkillable = False
         self.restarts = self.stop_seconds = 0
-        self.health = "healthy"
+        self.health, self.finished, self.exit_codes, self.refuses = "healthy", 0, [], set()
         self.start()
 
     def start(self):
@@ -39,7 +46,7 @@ class ModelContainer:
 
     def end(self, how="end", exit_code=0):
         if self.status != "exited" and not self.is_unkillable:
-            self.status, self.exit_code = "exited", exit_code
+            self.status, self.exit_code, self.finished = "exited", exit_code, self._host.date()
             self._host.deeds.append(f"{how} {self.name}")
 
     @property
@@ -67,7 +74,8 @@ class ModelContainer:
         self.end("kill")
 
     def inspected(self):
-        created, started = (datetime.fromtimestamp(date, UTC).isoformat() for date in (self.created, self.started))
+        dates = self.created, self.started, self.finished
+        created, started, finished = (datetime.fromtimestamp(date, UTC).isoformat() for date in dates)
         return {
             "Id": self.container.id,
             "Name": f"/{self.name}",
@@ -79,6 +87,7 @@ class ModelContainer:
                 "Status": self.status,
                 "ExitCode": self.exit_code,
                 "StartedAt": started,
+                "FinishedAt": finished,
                 "Health": {"Status": self.health},
             },
             "Config": {"Image": self.image, "Labels": self.labels, "StopTimeout": self.grace},
@@ -96,6 +105,11 @@ class ModelDocker:
         self.config, self.networks = {"name": "shop", "services": {"pg": {"image": "pg"}}}, set()
 
     def run(self, name, *mounts, **how):
+        """The container "pg" is the one that the command asks for, so it has the labels that the run has added."""
+        commands = self._host.named("command")
+        if name == "pg" and commands:
+            given = (word.split("=")[1:] for word in commands[-1].words if word.startswith("--label="))
+            how["labels"] = dict(given) | how.get("labels", {})
         container = self._containers[id_of(name)] = ModelContainer(self._host, name, mounts, **how)
         return container
 
@@ -133,6 +147,8 @@ class ModelDocker:
         if self.hangs or words[0] in self.failing:
             raise OSError("no answer")
         named = [self._containers[word] for word in words if word in self._containers]
+        if any(words[0] in each.refuses for each in named):
+            raise ExitError("refused")
         match words:
             case ["ps", *options]:
                 return "\n".join(self._listed(options))
@@ -148,7 +164,7 @@ class ModelDocker:
                 return json.dumps(self.config)
             case ["network", "inspect", *_, name]:
                 if name not in self.networks:
-                    raise OSError("no such network")
+                    raise ExitError("no such network")
             case ["compose", "stop"]:
                 await self._stop([each for each in self.every() if each.labels == OF_PROJECT], "compose stop", seconds)
             case ["stop", "-t", "0", *_]:
@@ -158,14 +174,24 @@ class ModelDocker:
                 await self._stop(named, " ".join(["stop", *rest[: -len(named)]]), seconds)
             case ["update", policy, _]:
                 named[0].policy = policy.removeprefix("--restart=")
+            case ["rm", id]:
+                self._host.deeds.append(f"remove {self._containers.pop(id).name}")
+            case ["rename", _, name]:
+                self._host.deeds.append(f"rename {named[0].name}")
+                named[0].name = name
+            case ["events", container, *_]:
+                codes = self._containers[container.rpartition("=")[2]].exit_codes
+                return "\n".join(f"container die (execDuration=13, exitCode={code}, image=pg)" for code in codes)
             case _:
                 assert words == ["version"]
         return ""
 
     def _listed(self, options):
         wanted = {tuple(option.split("=")[2:]) for option in options if option.startswith("--filter=label=")}
+        names = [option.removeprefix("--filter=name=") for option in options if option.startswith("--filter=name=")]
         for id, each in self._containers.items():
-            if (each.lives or "--all" in options) and wanted <= each.labels.items():
+            is_named = all(re.search(name, each.name) for name in names)
+            if (each.lives or "--all" in options) and wanted <= each.labels.items() and is_named:
                 sources = ",".join(mount.get("Name", mount["Source"]) for mount in each.mounts)
                 yield id if "--quiet" in options else f"{id},{sources}"
 

@@ -11,6 +11,11 @@ OLD, NEW = (100, 7), (200, 8)
 CONTAINER = containers.Running(containers.Container(containers.DOCKER, "0" * 64), ((2**62, 9),), None)
 
 
+def of_a_script():
+    members = SimpleNamespace(own=set(), named=set(), of_project=set(), is_labelled=False)
+    return of_service.ServiceContainers([], None, None, SimpleNamespace(project=None), members)
+
+
 @pytest.mark.parametrize(
     ("before", "after", "goes_on"),
     [(OLD, None, True), (OLD, NEW, True), (OLD, OLD, False), (None, NEW, False), (None, None, False)],
@@ -23,7 +28,7 @@ async def test_a_restart_of_docker_counts_although_no_search_had_found_the_conta
         monkeypatch.setattr(containers, "using", lambda also: running)
 
     monkeypatch.setattr(of_service, "DAEMON_SECONDS", 0)
-    own = of_service.ServiceContainers([], None, None)
+    own = of_a_script()
     show(before)
     assert own.find() == []
 
@@ -46,7 +51,7 @@ async def test_a_restart_of_docker_counts_although_no_search_had_found_the_conta
 async def test_a_second_container_keeps_the_service_alive_only_if_it_came_with_the_command(
     first_lives, status, began, reads, counts
 ):
-    own, second = of_service.ServiceContainers([], None, None), SimpleNamespace(container="second", began=began)
+    own, second = of_a_script(), SimpleNamespace(container="second", began=began)
     own._began, own._first, own._first_seen = 0, SimpleNamespace(container="first", lives=first_lives), 10
     own.find, own.only_reads = lambda: [second], lambda each: reads
     own.note_end(status)

@@ -13,9 +13,7 @@ from volstore.run.clients import doubts_about
         ("docker run --rm --name pg --env-file /etc/pg.env -e DB_PASSWORD_FILE=/pw -e TOKEN pg", False, ""),
         ("sh -c PASSWORD=$(cat</pw);mydb", True, ""),
         ("docker run --rm -e POSTGRES_PASSWORD=hunter2 pg", False, "can read POSTGRES_PASSWORD in"),
-        ("docker run --name pg pg --rm", False, "add --rm"),
-        ("docker run --name pg --restart always pg", False, "add --rm in place of --restart"),
-        ("podman run --rm --name pg pg", False, "add --replace"),
+        ("docker run --name pg pg", False, ""),
         ("docker run --rm pg", True, "another folder or path"),
     ],
 )

@@ -153,7 +153,8 @@ async def test_a_part_of_a_project_includes_what_it_depends_on(command, project)
     ],
 )
 async def test_a_reader_has_the_volume_and_can_write_it_nowhere(host, mounts, only_reads, writes):
-    own = ServiceContainers([Place("/srv/db", ("8:1", "/"), 0, False)], None, None)
+    members = SimpleNamespace(named=set(), of_project=set())
+    own = ServiceContainers([Place("/srv/db", ("8:1", "/"), 0, False)], None, None, News(), members)
     writer, each = host.docker.run("writer", BY_NAME), host.docker.run("pg", *mounts)
     assert (own.only_reads(each), own.can_write(each.container)) == (only_reads, writes)
     assert (own.in_the_way(), own.other_writers()) == ([each] * writes, [writer])

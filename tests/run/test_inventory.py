@@ -331,22 +331,11 @@ def test_the_last_holders_images_count_as_used_while_their_containers_may_still_
     assert set(inventory(host)["Used"]) == {"pg"}
 
 
-@pytest.mark.parametrize(("is_being_changed", "used"), [(True, {"pg", "web"}), (False, {"pg"})])
-def test_the_image_of_a_removed_container_counts_only_while_the_owner_replaces_it(host, is_being_changed, used):
-    host.start(COMPOSE)
-    host.docker.run("pg", BY_PATH, labels=OF_PROJECT)
-    host.docker.run("web", UNNAMED, image="web", labels=OF_PROJECT)
-    host.wait(1.5)
-    host.owner_runs_compose = is_being_changed
-    host.docker.remove("web")
-    host.wait(1)
-    assert (set(inventory(host)["Used"]), inventory(host)["LeftBehind"]) == (used, [])
-
-
 def test_a_script_owns_the_containers_that_come_soon_after_its_first_and_no_others(host):
     host.replace(FRESH_SECONDS=1.5, LOOK_SECONDS=1)
     host.docker.run("earlier", READ_ONLY, image="earlier").started -= 1
-    host.start("sh -c 'docker run pg'")
+    host.wait()
+    host.start("sh -c 'docker run $IMAGE'")
     for name in ("pg", "web", "later"):
         host.docker.run(name, BY_PATH, image=name)
         host.wait(1)

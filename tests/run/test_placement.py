@@ -3,13 +3,25 @@
 import pytest
 
 from volstore.linux.engines.containers import Container
-from volstore.run.engines import Facts
-from volstore.run.placement import Verdict, compare, judge, judge_declared
+from volstore.run.facts import Facts
+from volstore.run.placement import Verdict, View, verdict_on
+
+UNNAMED = "0" * 64
 
 
 def container(name, *mounts):
     known = {"container": Container("docker", name), "name": name, "mounts": mounts, "is_removed": True}
-    return Facts(**dict.fromkeys(Facts._fields) | known)
+    return Facts(**dict.fromkeys(Facts._fields) | known | {"started": -60, "declared": ()})
+
+
+def judge(paths, found, shown, **more):
+    return verdict_on(View(paths, found, shown, **more))
+
+
+def compare(db, own, held, **more):
+    """Judge a container on a host whose declarations differ from those of the last holder, whose image was "old"."""
+    how = {"held": held, "held_images": ["old"], "is_guarded": True} | more
+    return judge({"pg": "/srv/pg"}, [db], {db.container: own}, **how)
 
 
 def bind(source, target):
@@ -65,27 +77,34 @@ def test_a_container_that_has_yet_to_start_causes_no_false_alarm(mount, expected
 )
 def test_a_container_must_have_the_volume_where_the_last_holders_had_it(own, image, declares, lacks):
     db = container("db", *[local("0" * 64, "/pg/data")] * declares)._replace(image_id=image)
-    assert bool(compare(db, ["pg"], own, {"/pg/data": "pg", "/log": "pg/log"}, ["old"]).lacking) is lacks
+    assert bool(compare(db, own, {"/pg/data": "pg", "/log": "pg/log"}).lacking) is lacks
+    assert not compare(db, own, {"/pg/data": "pg", "/log": "pg/log"}, is_guarded=False).lacking
+
+
+@pytest.mark.parametrize(("source", "lacks"), [("/srv/pg/live/cert", False), ("/srv/pg/cert2", True), ("/link", True)])
+def test_a_link_on_the_volume_may_have_another_target_than_the_last_holder_saw(source, lacks):
+    db = container("db", bind(source, "/cert"))
+    assert bool(compare(db, {"/cert": "pg/cert2"}, {"/cert": "pg/cert1"}).lacking) is lacks
 
 
 @pytest.mark.parametrize("mount", [bind("/srv", "/pg/data"), local("named", "/pg/data")])
 def test_a_new_image_must_have_nothing_else_where_the_last_holders_had_the_volume(mount):
     db = container("db", mount)._replace(image_id="new")
-    assert compare(db, ["pg"], {"/pg/data/pg": "pg"}, {"/pg/data": "pg"}, ["old"]).lacking == ["pg"]
+    assert compare(db, {"/pg/data/pg": "pg"}, {"/pg/data": "pg"}).lacking == ["pg"]
 
 
 @pytest.mark.parametrize(("second", "words"), [("/dta", "at /dta, but has files"), ("/config/keys", "")])
 def test_a_right_bind_does_not_excuse_a_slip_in_another(second, words):
     mounts = bind("/srv/pg/a", "/config"), bind("/srv/pg/b", second), local("0" * 64, "/data")
     db = container("db", *mounts)._replace(started=0, declared=["/config", "/data"])
-    verdict = judge_declared([db], {db.container: {"/config": "pg", second: "pg"}}, ["0" * 64], 1)
+    verdict = judge({}, [db], {db.container: {"/config": "pg", second: "pg"}}, filled=[UNNAMED], now=1)
     assert (words in verdict.misplaced, verdict.would_delete) == (True, bool(words))
 
 
 @pytest.mark.parametrize(("declared", "is_misplaced"), [(["/data"], True), (["/data/pg"], False), ([], False)])
 def test_a_folder_around_the_services_path_must_not_be_the_images_volume(declared, is_misplaced):
     db = container("db", bind("/srv", "/data"))._replace(started=0, declared=declared)
-    verdict = judge_declared([db], {db.container: {"/data/pg": "pg"}}, [], 1)
+    verdict = judge({}, [db], {db.container: {"/data/pg": "pg"}}, now=1)
     assert ("a folder of this host at /data, and volume pg only at /data/pg" in verdict.misplaced) is is_misplaced
 
 
@@ -102,5 +121,21 @@ def test_a_folder_around_the_services_path_must_not_be_the_images_volume(declare
 )
 def test_an_unnamed_volume_must_not_be_used_in_place_of_the_services(point, declared, is_filled, age, expected):
     db = container("db", local("0" * 64, declared[0]))._replace(started=0, declared=declared)
-    verdict = judge_declared([db], {db.container: {point: "pg"}}, ["0" * 64] * is_filled, age)
-    assert (verdict and verdict.would_delete) is expected
+    verdict = judge({}, [db], {db.container: {point: "pg"}}, filled=[UNNAMED] * is_filled, now=age)
+    assert (None if verdict.is_in_doubt else verdict.would_delete) is expected
+
+
+@pytest.mark.parametrize(("is_removed", "lies_in"), [(False, f"docker volume {UNNAMED}"), (True, "")])
+def test_the_volume_with_the_misplaced_data_is_named_if_it_outlasts_its_container(is_removed, lies_in):
+    db = container("db", bind("/srv/pg", "/pg/data"), local(UNNAMED, "/pg"))._replace(is_removed=is_removed)
+    verdict = judge({"pg": "/srv/pg"}, [db], {db.container: {"/pg/data": "pg"}}, filled=[UNNAMED])
+    assert (verdict.lies_in, UNNAMED in verdict.misplaced) == (lies_in, not is_removed)
+
+
+def test_an_accepted_finding_hides_no_other():
+    mounts = bind("/srv/pg", "/pg"), local("1" * 64, "/pg/cache"), local("2" * 64, "/cache"), local(UNNAMED, "/data")
+    db, paths, accepted = container("db", *mounts), {"pg": "/srv/pg", "dumps": "/srv/dumps"}, []
+    for _ in range(5):
+        verdict = judge(paths, [db], {db.container: {"/pg": "pg"}}, filled=["2" * 64, UNNAMED], accepted=accepted)
+        accepted.append(verdict.finding)
+    assert accepted == ["hidden /pg/cache", "unmounted dumps", "unnamed /cache", "unnamed /data", ""]

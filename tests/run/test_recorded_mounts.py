@@ -8,7 +8,7 @@ import pytest
 from volstore.linux.engines import containers
 from volstore.linux.engines.containers import Place, Running
 from volstore.linux.mounts import mountinfo
-from volstore.run import engines, placement
+from volstore.run import facts, placement
 
 RECORDS = {file.stem: json.loads(file.read_text()) for file in Path(__file__).with_name("recorded_mounts").iterdir()}
 DATA = "/var/lib/postgresql/data"
@@ -20,7 +20,7 @@ class Recorded:
     def __init__(self, engine, layout, monkeypatch):
         record = RECORDS[engine][layout]
         self.own, self.host = (mountinfo.parse("\n".join(record[key]).encode()) for key in ("container", "host"))
-        self.facts = engines._facts(engine.split("-")[0], record["inspect"])._replace(declared=record["declared"])
+        self.facts = facts.facts_in(engine.split("-")[0], record["inspect"])._replace(declared=record["declared"])
         self.running = Running(self.facts.container, ((1, 1),), None)
         self.places = {id: Place(f"/srv/{id}", self.host.holding(f"/srv/{id}").origin) for id in ("main", "more")}
         monkeypatch.setattr(mountinfo, "read", lambda: self.host)
@@ -92,8 +92,8 @@ def test_data_beside_the_volume_is_found(recorded, layout, is_filled, words):
     host = recorded(layout)
     found, points = [host.facts], {host.facts.container: host.points()}
     filled = [mount["Name"] for mount in host.facts.unnamed_volumes if is_filled]
-    verdict = placement.judge({"main": "/srv/main"}, found, points)
-    if verdict == placement.Verdict():
-        verdict = placement.judge_declared(found, points, filled, host.facts.started + 60)
+    verdict = placement.verdict_on(
+        placement.View({"main": "/srv/main"}, found, points, filled, host.facts.started + 60)
+    )
     assert words in verdict.misplaced
     assert (bool(verdict.misplaced), verdict.would_delete) == (bool(words), bool(words))

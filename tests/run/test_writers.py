@@ -374,7 +374,7 @@ def test_a_helper_does_not_keep_a_service_alive(host):
     host.wait(0.5)
     container.end()
     host.command.end(0)
-    host.wait()
+    host.wait(3.25)  # The owner may be restarting the container.
     assert (host.docker.every(), host.has_released) == ([], True)
 
 

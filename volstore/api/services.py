@@ -26,7 +26,7 @@ from volstore.core.classes.rows import AUTOMATIC, MANUAL
 from volstore.core.problem import Problem
 from volstore.core.rules import short
 from volstore.core.safety import why_no_failover
-from volstore.core.standbys.owner import NO_SERVICE, ForgetServiceVolume, SetServiceState, may_manage
+from volstore.core.standbys.owner import NO_SERVICE, AcceptServiceData, ForgetServiceVolume, SetServiceState, may_manage
 from volstore.core.standbys.problems import SERVICE_DOWN, SERVICE_FAILING, manual_volume, of_service
 from volstore.core.standbys.queue import holder_of, in_the_way_of, volumes_of
 from volstore.core.standbys.rows import HOLDING, Standby, inventory_of, standing_of
@@ -191,6 +191,10 @@ async def _forget(call: http.Call) -> http.Reply:
     return (await http.commit(call, ForgetServiceVolume(call.query.namespace, call.path_id(MISSING_ID)))).reply()
 
 
+async def _accept(call: http.Call) -> http.Reply:
+    return (await http.commit(call, AcceptServiceData(call.query.namespace, call.path_id(MISSING_ID)))).reply()
+
+
 LIST = http.Read(
     route="GET /v1/volumes/services",
     name="listVolumeServices",
@@ -232,4 +236,14 @@ FORGET = http.Write(
     parameters=(http.NAMESPACE,),
     statuses=(404,),
     reply=_forget,
+)
+ACCEPT = http.Write(
+    route="PUT /v1/volume/csi/{id}/accept",
+    name="acceptServiceData",
+    before_body=lambda call, state, rights: may_manage(rights, call.query.namespace),
+    denial=_DENIAL,
+    summary="Accept what health now says about the place of a service's data",
+    parameters=(http.NAMESPACE,),
+    statuses=(404,),
+    reply=_accept,
 )

@@ -24,6 +24,7 @@ from volstore.core.standbys.commands import JoinQueue, JoinQueueAsJob, JoinQueue
 from volstore.core.standbys.inventories import (
     ReportFindings,
     ReportInventory,
+    ReportRemarks,
     command_key,
     difference,
     has_other_command,
@@ -33,14 +34,15 @@ from volstore.core.standbys.rows import (
     CALLED,
     HOLDING,
     STANDBY,
-    CheckedService,
     CheckedStandby,
     Findings,
     Inventory,
+    RemarkingStandby,
+    Remarks,
     Service,
     Standby,
     Standing,
-    full_service,
+    declared_service,
     inventory_of,
     standing_of,
 )
@@ -172,7 +174,7 @@ def service_work(state: State, row: Standby) -> work.Service | None:
         return None
     key = row.namespace, row.volume_id
     # A queue that was made before level 10 has no row in the table of services.
-    service = full_service(state.standbys.service(key) or Service(namespace=key[0], volume_id=key[1]))
+    service = declared_service(state.standbys.service(key) or Service(namespace=key[0], volume_id=key[1]))
     now, sickness, shown = time.time_ns(), service.sickness, None
     if sickness is not None and sickness.node_id != row.node_id:
         shown = work.Sickness(
@@ -183,24 +185,30 @@ def service_work(state: State, row: Standby) -> work.Service | None:
         )
     other, inventory = relief(state, service, but=row.node_id), inventory_of(row)
     findings = work.Findings(**asdict(row.findings)) if isinstance(row, CheckedStandby) else None
+    remarks = work.Remarks(**asdict(row.remarks)) if isinstance(row, RemarkingStandby) else None
     return work.Service(
+        accepted=service.accepted,
         command_differs=has_other_command(state, row),
         command_key=command_key(state, service.key),
-        contents=service.contents if isinstance(service, CheckedService) else {},
+        contents=service.contents,
+        declared=service.declared,
         failures=recent_failures(state, service, now),
         images=service.images,
-        inventory=None if inventory is None else work.Inventory(**asdict(inventory), findings=findings),
+        inventory=None
+        if inventory is None
+        else work.Inventory(**asdict(inventory), findings=findings, remarks=remarks),
         is_blocked=service.blocked_on == row.node_id,
         is_sick=sickness is not None and shown is None,
         mounted=service.mounted,
         pause_ns=pause_left(state, service, now),
-        places=service.places if isinstance(service, CheckedService) else {},
+        places=service.places,
         relief="" if other is None else node_name(state, other.node_id),
         sickness=shown,
         standing=work.Standing(**asdict(standing_of(row))) if state.has(levels.STANDINGS) else None,
         state=service.desired,
         takes_findings=state.has(levels.FINDINGS),
         takes_inventory=state.has(levels.INVENTORIES),
+        takes_remarks=state.has(levels.REMARKS),
         was_here=service.last_holder == row.node_id,
     )
 
@@ -238,6 +246,7 @@ class _Inventory(Inventory, frozen=True, kw_only=True):
     volume_id: str = ""
     run_id: str = ""
     findings: Findings | None = None
+    remarks: Remarks | None = None
 
 
 class _Move(Struct, frozen=True):
@@ -291,6 +300,17 @@ _FINDINGS = http.Object(
         "WouldDelete": ("would_delete", http.Boolean()),
     },
 )
+_REMARKS = http.Object(
+    Remarks,
+    {
+        "Scripts": ("scripts", IDENTIFIER),
+        "Finding": ("finding", IDENTIFIER),
+        "LiesIn": ("lies_in", IDENTIFIER),
+        "IsEmpty": ("is_empty", http.Boolean()),
+        "IsSettled": ("is_settled", http.Boolean()),
+        "Disarmed": ("disarmed", http.ListOf(IDENTIFIER)),
+    },
+)
 _INVENTORY = http.Object(
     _Inventory,
     {
@@ -307,6 +327,7 @@ _INVENTORY = http.Object(
         "NamedVolume": ("named_volume", IDENTIFIER),
         "State": ("state", IDENTIFIER),
         "Findings": ("findings", _FINDINGS),
+        "Remarks": ("remarks", _REMARKS),
     },
 )
 _MOVE = http.Object(_Move, {"NodeID": ("node_id", IDENTIFIER)})
@@ -341,6 +362,8 @@ async def _report_inventory(call: http.Call) -> http.Reply:
     body, node_id = http.read_json(call.body, _INVENTORY), call.path_id(_MISSING_NODE)
     inventory = Inventory(**{name: getattr(body, name) for name in Inventory.__struct_fields__})
     report = body.namespace, body.volume_id, node_id, body.run_id, inventory
+    if body.remarks is not None:
+        return (await http.commit(call, ReportRemarks(*report, body.findings or Findings(), body.remarks))).reply()
     command = ReportInventory(*report) if body.findings is None else ReportFindings(*report, body.findings)
     return (await http.commit(call, command)).reply()
 

@@ -22,6 +22,7 @@ from volstore.common.text import printable
 from volstore.protocol.service_states import MAINTENANCE, RUNNING, STOPPED
 
 _LOOK_SECONDS, _TELL_SECONDS = 0.2, 2.0
+_ACCEPT_SECONDS = 20.0
 _JOIN_SECONDS = 10.0
 """A start waits so long for a first standby, because systemd may be just about to start its unit again."""
 _VOLUME = click.argument("volume_id", metavar="VOLUME", shell_complete=complete_volume)
@@ -80,7 +81,7 @@ def move(client: SyncClient, volume_id: str, node: str, detach: bool, wait: floa
 
     The holder stops its command, unmounts the volume, and becomes the last standby. This waits until the service
     has started on NODE, and has passed its health check if it has one. If NODE has the volume when --wait is over, and
-    the service is still starting there, this warns and exits with 0.
+    the service is still starting there, this warns and exits with 0. It also names what stays behind on the holder.
     """
     if not volume_id or not node:
         raise click.UsageError("VOLUME and NODE must not be empty")
@@ -123,7 +124,7 @@ def _ask_about_misplaced_data(client: SyncClient, volume_id: str) -> None:
     with failing("reading the service"):
         problems = client.get(_path(volume_id))["Problems"]
     for text in (printable(one["Text"]) for one in problems if one["Kind"] == "data-misplaced"):
-        confirm(f"Warning: {text}\nA stop may delete that data. Stop the service?", yes=False)
+        confirm(f"Warning: {text}\nWith --rm, a stop deletes that data. Stop the service?", yes=False)
 
 
 @service.command(
@@ -141,6 +142,37 @@ def maintain(client: SyncClient, volume_id: str, detach: bool, wait: float) -> N
     doesn't start the command. This waits until that host has confirmed the maintenance.
     """
     _change(client, volume_id, MAINTENANCE, None if detach else wait)
+
+
+@service.command(short_help="Accept where a service keeps its data.", examples=["volstore service accept app"])
+@_VOLUME
+@connected
+def accept(client: SyncClient, volume_id: str) -> None:
+    """End the problems data-misplaced, volume-empty and data-stranded of the service that uses VOLUME.
+
+    Use this if the service needs none of the data that health names, as with a cache, or if you have saved that data.
+    This deletes nothing, but a move is then no longer refused because --rm would delete that data. The acceptance
+    holds on all hosts, and also after updates. Data in any other place is a new problem.
+    """
+    with failing("accepting the place of the service's data"):
+        accepted = _problems_of_data(client, volume_id)
+        client.put(f"/v1/volume/csi/{segment(volume_id)}/accept", {})
+        # The holder must judge its containers again, and a move that follows at once would still be refused.
+        end = time.monotonic() + _ACCEPT_SECONDS
+        while set(left := _problems_of_data(client, volume_id)) & set(accepted) and time.monotonic() < end:
+            time.sleep(_LOOK_SECONDS)
+    for text in accepted:
+        echo(f"Accepted: {text.partition('. ')[0]}")
+    for text in left:
+        complain(f"Warning: {'the holder has yet to confirm this: ' if text in accepted else ''}{text}")
+    if not accepted:
+        echo(f'The service on volume "{volume_id}" has no problem with the place of its data')
+
+
+def _problems_of_data(client: SyncClient, volume_id: str) -> list[str]:
+    problems = client.get(_path(volume_id))["Problems"]
+    kinds = "data-misplaced", "volume-empty", "data-stranded"
+    return [printable(one["Text"]) for one in problems if one["Kind"] in kinds]
 
 
 @service.command(short_help="Take volumes from their service.", examples=["volstore service forget uploads"])

@@ -28,6 +28,10 @@ STILL_ATTACHING = "the volume is attaching"
 
 NOT_ANSWERED = "no server has answered yet"
 
+# The obstacle of a standby that has reported no images yet, while the service has replaced some.
+
+IMAGES_UNREPORTED = "it hasn't said whether it has the holder's updated images"
+
 # The errors of a job that can't open a backup target.
 
 WRONG_PASSWORD = "wrong password"

@@ -169,9 +169,12 @@ MOST_IMAGES, MOST_LEFT_BEHIND, LONGEST_ITEM = 64, 16, 250
 """The limits of an `Inventory`. Each of its texts is printable, and has at most LONGEST_ITEM bytes."""
 LONGEST_FINDING = 600
 OTHER_COMMAND = (
-    "its command differs from the holder's; install the same command on both hosts, and move the service if the "
-    "holder's is the outdated one. If the difference is meant, add --may-differ to the standby's install"
+    "its command differs from the holder's, or a script that it runs; give both hosts the same command and scripts, "
+    "and move the service if the holder's are outdated. If the difference is meant, add --may-differ to the standby's "
+    "install"
 )
+EMPTY = "empty"
+"""Among the findings that an owner has accepted, this stands for `Remarks.is_empty`."""
 
 
 class Findings(Message, frozen=True, kw_only=True):
@@ -194,6 +197,25 @@ class Findings(Message, frozen=True, kw_only=True):
     misplaced: str = ""
     version: str = ""
     would_delete: bool = False
+
+
+class Remarks(Message, frozen=True, kw_only=True):
+    """The part of an inventory that needs feature level 14.
+
+    - `scripts` is a digest of the scripts of a service that starts containers, and is empty if it has none.
+    - `finding` identifies `Findings.misplaced` in any turn and on any host, as "hidden /data/cache" does.
+    - `lies_in` names the engine's volume that has the misplaced data, if that volume outlasts its container.
+    - `is_empty` says that the containers have run for a while, and that no volume of the service has a file.
+    - `is_settled` says that all containers have started, and that `is_empty` is known.
+    - `disarmed` names the containers of other images from which this run has taken their restart policies.
+    """
+
+    disarmed: tuple[str, ...] = ()
+    finding: str = ""
+    is_empty: bool = False
+    is_settled: bool = False
+    lies_in: str = ""
+    scripts: str = ""
 
 
 class Inventory(Message, frozen=True, kw_only=True):
@@ -223,6 +245,7 @@ class Inventory(Message, frozen=True, kw_only=True):
     left_behind: tuple[str, ...] = ()
     mounts: dict[str, str] = {}
     named_volume: str = ""
+    remarks: Remarks | None = None
     state: str = RUNNING
     used: dict[str, str] = {}
     volumes: tuple[str, ...] = ()
@@ -236,19 +259,22 @@ class Service(Message, frozen=True, kw_only=True):
     - `was_here` says that this node was the last holder.
     - `is_sick`, `is_blocked` and `standing` say what this node has reported. Older servers take no `standing`.
     - `inventory` is what this node's run has reported, or None. Older servers don't set `takes_inventory`, or
-      not `takes_findings`.
+      not `takes_findings` or `takes_remarks`.
     - `state` is what the owner has set (service_states.py).
     - `images` is the last `Inventory.used` of a holder, and `mounted` are the volumes that its containers had.
-      `places` are its `Inventory.mounts`.
+      `places` are its `Inventory.mounts`, and `declared` has its `Findings.command` and `Remarks.scripts`.
+    - `accepted` has each `Remarks.finding` that the owner has accepted, and may have EMPTY.
     - `command_differs` says that this node's command isn't the holder's. `command_key` is the key for
       `Findings.command`, and only the service's nodes are told it.
     - `contents` has the `Findings.contents` of the holders so far. Each host reports an image under the ID found here,
       because Docker's two image stores give one image different IDs.
     """
 
+    accepted: tuple[str, ...] = ()
     command_differs: bool = False
     command_key: str = ""
     contents: dict[str, str] = {}
+    declared: tuple[str, ...] = ()
     failures: int = 0
     images: dict[str, str] = {}
     inventory: Inventory | None = None
@@ -263,6 +289,7 @@ class Service(Message, frozen=True, kw_only=True):
     state: str = RUNNING
     takes_findings: bool = False
     takes_inventory: bool = False
+    takes_remarks: bool = False
     was_here: bool = False
 
 

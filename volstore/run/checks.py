@@ -36,6 +36,9 @@ STALL_SECONDS = 2.0
 """A replicated volume *stalls* if a write to it takes so long."""
 PEER_SECONDS = 30.0
 """A replicated volume may stall for so long before DRBD gives the other copy up. That is no fault of this host."""
+EXCUSE_SECONDS = 300.0
+"""Whatever excuses a service that doesn't work ends so many seconds, plus --health-start-period, after the first
+failure. Without such a total limit, anything that recurs would keep a hung service healthy for ever."""
 NOT_PASSED = "its health check hasn't passed yet"
 
 
@@ -177,6 +180,11 @@ class Health:
     start_period: float
 
 
+def patience(health: Health | None) -> float:
+    """Return for how many seconds in all a service that doesn't work can be excused."""
+    return EXCUSE_SECONDS + (health.start_period if health else 0)
+
+
 class HealthCheck:
     """Runs the user's `--health-cmd` again and again, as the service's user."""
 
@@ -213,25 +221,29 @@ class HealthCheck:
         AFTER_PAUSE_SECONDS after it. Nor does a failure count if `has_stalled` then finds that a replicated volume has
         waited for its other copy, or while the service `is_being_changed` by its owner. `renewed_at` returns when the
         owner last replaced or restarted a part of the service, which begins a new start period.
+
+        All these excuses end when the `patience` is over, which counts from the first of the failures in a row.
         """
         health, clock, failures = self._health, asyncio.get_running_loop().time, 0
         counts_from, has_passed, passes_since = clock() + health.start_period, False, 0.0
-        settled_at = clock()
+        settled_at, excuses_end = clock(), math.inf
         while True:
             is_starting = not has_passed and clock() < counts_from
             await asyncio.sleep(min(health.interval, _FIRST_HEALTH_INTERVAL) if is_starting else health.interval)
             if is_excused() or since_pause() < 0:
                 continue
             began, failure = clock(), await self._check()
-            if failure and is_being_changed():
+            excuses_end = min(excuses_end, clock() + patience(health)) if failure else math.inf
+            is_excusable = bool(failure) and clock() < excuses_end
+            if is_excusable and is_being_changed():
                 continue
-            if failure and (renewal := await renewed_at()) > settled_at:
+            if is_excusable and (renewal := await renewed_at()) > settled_at:
                 settled_at, counts_from = renewal, renewal + health.start_period
                 if is_starting := clock() < counts_from:
                     failures, has_passed, self.well_seconds = 0, False, 0
-            if is_excused() or (failure and since_pause() < AFTER_PAUSE_SECONDS):
+            if is_excused() or (is_excusable and since_pause() < AFTER_PAUSE_SECONDS):
                 continue
-            if failure and await has_stalled():
+            if is_excusable and await has_stalled():
                 continue
             if not failure:
                 if failures or not has_passed:
@@ -239,7 +251,7 @@ class HealthCheck:
                     note("", False)
                 failures, has_passed, self.well_seconds = 0, True, clock() - passes_since
                 settled_at = began
-            elif is_starting:
+            elif is_starting and is_excusable:
                 note(f"{NOT_PASSED}: it {failure}", False)
             else:
                 failures, self.well_seconds = failures + 1, 0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import re
 import shlex
@@ -12,11 +13,11 @@ from pathlib import Path
 
 from volstore.linux.process import cgroups
 from volstore.run import images
-from volstore.run.engines import Facts
+from volstore.run.facts import Facts
 from volstore.run.service import Service
 
 _SOURCE = re.compile(r"(?:^| )(?:-[ditPq]*v[ =]?|--volume[ =]|--mount[ =](?:\S*,)?(?:src|source)=)([\w.-]+)")
-_NAME = re.compile(r" --name[ =](\S+)")
+_BUILT_IN_NETWORK = re.compile(r"(bridge|default|host|none|private|pasta|slirp4netns|container|ns)(:.*)?")
 _POLICY = re.compile(r" --restart[ =](always|unless-stopped|on-failure)")
 _SECRET = re.compile(r"\b([A-Z_]*(?:PASSWORD|PASSWD|SECRET|SECRET_KEY|TOKEN))=(?![\s$]|[\"']\$|$)")
 _VERB = r"\b(?:run|start|(?<!network )(?<!volume )create|compose)"
@@ -24,14 +25,35 @@ _STARTS = re.compile(rf"(?<![\w.-])(docker|podman)(?:-compose|[\s\"'}}].*?{_VERB
 _MOST_SCRIPTS, _LONGEST_SCRIPT = 16, 1 << 16
 
 
-def _before_image(command: Sequence[str]) -> Sequence[str]:
+def before_image(command: Sequence[str]) -> Sequence[str]:
     """Return the words of a `docker run` or `podman run` before the image, or none for any other command."""
     return command[: -len(rest)] if command and (rest := images.from_image_on(command)) else ()
 
 
+def _values_of(command: Sequence[str], *names: str) -> list[str]:
+    """Return the values that a `docker run` or `podman run` gives to an option with one of these names."""
+    words = [part for word in before_image(command) for part in (word.split("=", 1) if word[:2] == "--" else [word])]
+    return [value for name, value in itertools.pairwise(words) if name in names]
+
+
+def name_in(command: Sequence[str]) -> str:
+    """Return the name that a `docker run` or `podman run` gives to its container, or ""."""
+    return next(reversed(_values_of(command, "--name")), "")
+
+
+def networks_in(command: Sequence[str]) -> list[str]:
+    """Return the networks that must have been made before a `docker run` or `podman run` can start."""
+    found: list[str] = []
+    for value in _values_of(command, "--network", "--net"):
+        # Docker's long form is "name=front,alias=db". podman takes "front:ip=10.0.0.2", and "front,back".
+        named = re.findall(r"(?:^|,)name=([^,]+)", value) or value.partition(":")[0].split(",")
+        found += [] if _BUILT_IN_NETWORK.fullmatch(value) else named
+    return found
+
+
 def volume_named_in(command: Sequence[str], volumes: Collection[str]) -> str:
     """Return the first of the volumes that a `docker run` or `podman run` mounts by its name, or ""."""
-    named = _SOURCE.findall(" ".join(_before_image(command)))
+    named = _SOURCE.findall(" ".join(before_image(command)))
     return next((name for name in named if name in volumes), "")
 
 
@@ -41,8 +63,8 @@ def without_unsafe_policy(command: Sequence[str], volumes: Collection[str]) -> S
     Without --name, each turn makes a further container, and the engine would bring the earlier ones back beside it.
     A container that names its volume would come back even on a standby, where the service's path is blocked.
     """
-    options = " ".join(_before_image(command))
-    if not _POLICY.search(options) or (_NAME.search(options) and not volume_named_in(command, volumes)):
+    options = " ".join(before_image(command))
+    if not _POLICY.search(options) or (name_in(command) and not volume_named_in(command, volumes)):
         return command
     return with_option(command, "--restart=no")
 
@@ -51,43 +73,50 @@ def doubts_about(service: Service) -> Iterator[str]:
     """Describe what a unit with this command line would do against its owner's likely wishes."""
     if secret := _SECRET.search(" ".join(service.command)):
         yield f"every user of this host can read {secret[1]} in the command line: pass it in a file, as with --env-file"
-    if not (words := _before_image(service.command)):
-        return
-    options, is_podman = " ".join(words), Path(words[0]).name == "podman"
-    # A killed podman leaves its container behind in spite of --rm.
-    cure = "--replace" if is_podman else "--rm"
-    if (name := _NAME.search(options)) and not {cure, f"{cure}=true"} & set(words):
-        cure += " in place of --restart" if _POLICY.search(options) and not is_podman else ""
-        yield f"a later start on this host fails if the name {name[1]} is still taken by this container: add {cure}"
-    if service.may_differ:
+    if service.may_differ and before_image(service.command):
         yield (
             "with --may-differ, this host also serves if its container has another folder or path than the last "
             "holder's, which may be empty: check the mounts, and try a move"
         )
 
 
-def with_option(command: Sequence[str], option: str) -> Sequence[str]:
-    """Return a `docker run` or `podman run` with a further option, which overrides the earlier ones."""
-    end = len(before := _before_image(command)) - (before[-1] == "--")
-    return [*command[:end], option, *command[end:]]
+def with_option(command: Sequence[str], *options: str) -> Sequence[str]:
+    """Return a `docker run` or `podman run` with further options, which override the earlier ones."""
+    end = len(before := before_image(command)) - (before[-1] == "--")
+    return [*command[:end], *options, *command[end:]]
 
 
 def text_of(service: Service) -> str:
-    """Return the service's command and its --on-start, followed by the scripts that they name. Files on the volumes
-    aren't read, because their storage may hang."""
+    """Return the service's command and its --on-start, followed by the files that they name, without comments."""
+    return "\n".join(_texts_of(service))
+
+
+def scripts_of(service: Service) -> str:
+    """Return the scripts of a service that starts containers, in a form that all its hosts must have alike. Files with
+    settings are left out, because hosts may rightly differ in those."""
+    texts = _texts_of(service)
+    scripts = [text for text, is_script in texts.items() if is_script and engines_in("\n".join(texts))]
+    return "\n".join(" ".join(line.split()) for text in scripts for line in text.splitlines() if line.strip())
+
+
+def _texts_of(service: Service) -> dict[str, bool]:
+    """Return the parts of `text_of`, and say for each whether it is a script. Files on the volumes aren't read, because
+    their storage may hang."""
     words = shutil.which(service.command[0]) or service.command[0], *service.command[1:]
     texts = [f"{(shlex.join if images.named_in(words) else ' '.join)(words)}\n{service.on_start}"]
+    scripts = set()
     for text in texts:
         for file in map(Path, dict.fromkeys(re.findall(r"[\w./-]+", text))):
             if len(texts) > _MOST_SCRIPTS or any(map(file.is_relative_to, filter(None, service.paths.values()))):
                 continue
             with contextlib.suppress(OSError):  # Most words name no file.
                 if file.is_file() and 0 < file.stat().st_size <= _LONGEST_SCRIPT:
-                    content = file.read_text(errors="replace")
-                    is_script = content.startswith("#!") or (text is texts[0] and "\0" not in content)
-                    content = re.sub(r"(?m)^\s*#.*|\\\n", "", content)
-                    texts += [content] if is_script and content not in texts else []
-    return "\n".join(texts)
+                    whole = file.read_text(errors="replace")
+                    content, has_shebang = re.sub(r"(?m)^\s*#.*|\\\n", "", whole), whole.startswith("#!")
+                    if content not in texts and (has_shebang or (text is texts[0] and "\0" not in whole)):
+                        texts.append(content)
+                        scripts |= {content} if has_shebang or engines_in(content) else set()
+    return {text: text in scripts for text in texts}
 
 
 def engines_in(text: str) -> set[str]:
@@ -118,13 +147,13 @@ def running_in(cgroup: Path | None) -> set[tuple[str, ...]]:
             # Reading the command line of a process that waits for dead storage could hang, so its name comes first.
             if Path(f"/proc/{pid}/comm").read_bytes() in (b"docker\n", b"podman\n"):
                 found.add(tuple(os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes()).split("\0")[:-1]))
-    return set(filter(_before_image, found))
+    return set(filter(before_image, found))
 
 
 def asks_for(command: Sequence[str], each: Facts, volumes: Collection[str]) -> bool:
     """Return whether a `docker run` or `podman run` names one of the volumes, and would start such a container."""
     if not volume_named_in(command, volumes):
         return False
-    (image, *arguments), name = images.from_image_on(command), _NAME.search(" ".join(_before_image(command)))
-    is_same = images.repository(image) == images.repository(each.image) and (not name or name[1] == each.name)
+    (image, *arguments), name = images.from_image_on(command), name_in(command)
+    is_same = images.repository(image) == images.repository(each.image) and name in ("", each.name)
     return is_same and arguments in ([], each.arguments)

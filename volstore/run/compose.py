@@ -18,7 +18,7 @@ _TAKE_A_VALUE = frozenset(
         *("--scale", "--wait-timeout", "--log-level"),
     )
 )
-_CHANGING = ("up", "start", "restart", "stop", "down", "create", "rm", "pull", "build", "run")
+_CHANGING = ("up", "start", "restart", "stop", "down", "create", "rm", "pull", "build")
 
 
 class ComposeCommand(NamedTuple):

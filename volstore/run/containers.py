@@ -2,7 +2,7 @@
 
 They belong to the service although they aren't in its cgroup, so the turn stops, kills and freezes them together with
 the command. They may also outlast the command, as with `docker compose up -d`. The service then runs until its own
-containers have ended: those of its project, or else those that came with the command. A helper keeps nothing alive.
+containers have ended (members.py). A guest keeps nothing alive.
 """
 
 from __future__ import annotations
@@ -16,20 +16,18 @@ from pathlib import Path
 
 from volstore.cli_common.output import complain
 from volstore.linux.engines import compose, containers
-from volstore.linux.engines.compose import Project
 from volstore.linux.engines.containers import Container, Place, Running
 from volstore.linux.mounts import mountinfo
 from volstore.linux.process import proc_stat, processes
 from volstore.linux.process.workload import Child
-from volstore.run.engines import GRACE_SECONDS
-from volstore.run.service import Service
+from volstore.run.facts import GRACE_SECONDS
+from volstore.run.members import FRESH_SECONDS, Members
+from volstore.run.service import News, Service
 
 RESTART_SECONDS = 3.0
 """The containers have ended once none has run for so many seconds. A restart policy brings one back sooner."""
 DAEMON_SECONDS = 2.0
 """If the command fails because Docker's daemon is stopping, the daemon is gone within so many seconds."""
-FRESH_SECONDS = 60.0
-"""A script is taken to have started a container if it ends within so many seconds of that container's start."""
 _LOOK_SECONDS = 0.25
 _LONGEST_PAUSE = 30.0
 
@@ -80,13 +78,15 @@ class ServiceContainers:
         places: list[Place],
         cgroup: Path | None,
         run: containers.Run,
-        project: Callable[[], Project | None] = lambda: None,
+        news: News,
+        members: Members,
         *,
         are_expected: bool = True,
     ) -> None:
-        self._project = project
+        self._news, self._members = news, members
         self._every_place, self._are_expected = places, are_expected
         self.places = [place for place in places if are_expected or not place.is_shared]
+        self.directories = [place.directory for place in places]
         self._cgroup = cgroup
         self._run = run
         self._clock = asyncio.get_running_loop().time
@@ -96,20 +96,17 @@ class ServiceContainers:
         self._daemon: tuple[int, int] | None = None
         """The Docker daemon that has started the first container."""
         self.were_seen = False
-        self.labelled: set[Container] = set()
-        """The containers that the engine has named as the project's. Only for root and Docker is that not needed."""
-        self.labelled_at = 0
-        """The tick at which the engine was asked for those."""
+        self.listed_at = 0
+        """The tick at which the engine was last asked for the containers of the project."""
         self._began = self._first_seen = ticks()
         self._first: Running | None = None
         """The command's first container that writes, which was last seen to run at the tick `_first_seen`."""
-        self._own: set[Container] = set()
-        self.named: set[Container] = set()
-        """The service's containers that don't use its path, as barrier.py has found them."""
+        self._left: set[Container] = set()
+        """The containers that the command has left running, as far as the kernel shows that."""
 
     def all(self) -> list[Running]:
         """Return the running containers, with those in the turn's cgroup."""
-        return compose.running(self._project(), *self.places, known=self.labelled.union(self.named))
+        return compose.running(self._news.project, *self.places, known=self._members.of_project | self._members.named)
 
     def writable_points(self, each: Running) -> set[str]:
         return {mount.point for mount in containers.mounts_of(each, self._every_place) if not mount.read_only}
@@ -163,7 +160,7 @@ class ServiceContainers:
 
     async def follow_first(self) -> None:
         """Follow the command's first container until the task is cancelled. A script may start another once that has
-        ended, as after a migration. A container that starts beside it is taken for a helper."""
+        ended, as after a migration. The service has ended if that container ends before the command."""
         pause = _LOOK_SECONDS
         while True:
             await asyncio.sleep(pause)
@@ -176,19 +173,21 @@ class ServiceContainers:
                 pause = min(pause * 1.1, _LONGEST_PAUSE)
 
     def note_end(self, status: int) -> None:
-        """Decide by which containers the service lives, now that its command has ended with this status."""
+        """Note which containers the command has left running, now that it has ended with this status."""
         first = self._first
         since = self._began if first is None or (status == 0 and first.lives) else self._first_seen
         new = [each for each in self.find() if each.began >= since]
         writers = [each for each in new if not self.only_reads(each)]
-        self._own = {each.container for each in ([first, *writers] if first else writers or new)}
+        self._left = {each.container for each in ([first, *writers] if first else writers or new)}
 
     def alive(self) -> list[Running]:
-        """Return the service's own running containers. One that the engine hasn't been asked about may be a member of
-        the project."""
-        if self._project() is None:
-            return [each for each in self.find() if each.container in self._own]
-        return [each for each in self.find() if each.container in self.labelled or each.began >= self.labelled_at]
+        """Return the running containers by which the service outlasts its command. A container that the engine hasn't
+        been asked about may be a part of the project. A script's containers may have come too late for any question."""
+        own = self._members.own
+        if self._news.project is not None:
+            return [each for each in self.find() if each.container in own or each.began >= self.listed_at]
+        left = own if self._members.is_labelled and own else self._left
+        return [each for each in self.find() if each.container in left]
 
     async def outlast(self, status: int) -> bool:
         """Return whether the service goes on in its containers, although its command has ended with this status.
@@ -208,13 +207,18 @@ class ServiceContainers:
             await asyncio.sleep(_LOOK_SECONDS)
         return True
 
-    async def until_ended(self, is_being_changed: Callable[[], bool]) -> None:
-        """Wait until none of the service's own containers runs, and the owner isn't about to bring any back."""
+    async def until_ended(self, is_being_changed: Callable[[], bool], patience: float) -> None:
+        """Wait until none of the service's own containers runs, and the owner isn't about to bring any back. The owner
+        is waited for at most `patience` seconds."""
         found: list[Running] = []
-        seen_at = self._clock()
-        while self._clock() - seen_at < RESTART_SECONDS:
-            if any(each.lives for each in found) or (found := self.alive()) or is_being_changed():
-                seen_at = self._clock()
+        seen_at = awaited_at = self._clock()
+        if self._news.project is None:
+            self._members.own |= {each.container for each in self.alive()}
+        while self._clock() - awaited_at < RESTART_SECONDS:
+            if any(each.lives for each in found) or (found := self.alive()):
+                seen_at = awaited_at = self._clock()
+            elif self._clock() - seen_at < patience and is_being_changed():
+                awaited_at = self._clock()
             await asyncio.sleep(_LOOK_SECONDS)
 
     async def stop(self, found: list[Running], seconds: float, *options: str) -> None:

@@ -10,90 +10,21 @@ import json
 import os
 import re
 import shutil
-from collections.abc import Collection, Mapping, Sequence
+import time
+from collections.abc import Collection, Sequence
 from datetime import datetime
-from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
+from volstore.cli_common.output import complain
 from volstore.linux.engines import containers
-from volstore.linux.engines.compose import ONE_OFF_LABEL, PROJECT_LABEL, Project
+from volstore.linux.engines.compose import PROJECT_LABEL, Project
 from volstore.linux.engines.containers import DOCKER, PODMAN, Container
-from volstore.linux.process.workload import Children
+from volstore.linux.process.workload import Children, ExitError
+from volstore.run.facts import Facts, facts_in
 from volstore.run.plans import Plan, plan_of
 from volstore.run.service import News, Service
 
 ASK_SECONDS = 20.0
-GRACE_SECONDS = 10.0
-"""Both engines give a container so many seconds to stop, unless it has a time of its own."""
-
-
-class Facts(NamedTuple):
-    """What an engine says about a container. `image` is the name by which the container asked for the image `image_id`.
-    `created` and `started` are dates. `restarts` counts what its restart policy has done since somebody started it.
-    `is_removed` says that the engine removes the container when it stops."""
-
-    container: Container
-    name: str
-    labels: Mapping[str, str]
-    image: str
-    image_id: str
-    status: str
-    exit_code: int
-    is_unhealthy: bool
-    created: float
-    started: float
-    restarts: int
-    policy: str
-    is_removed: bool
-    grace_seconds: float
-    has_own_grace: bool
-    mounts: Sequence[Mapping[str, Any]]
-    hostname_file: str
-    arguments: Sequence[str]
-    declared: Sequence[str] = ()
-    """The paths of the image's VOLUME."""
-
-    @property
-    def is_one_off(self) -> bool:
-        """Whether `docker compose run` has made the container."""
-        return self.labels.get(ONE_OFF_LABEL) == "True"
-
-    @property
-    def unnamed_volumes(self) -> list[Mapping[str, Any]]:
-        """The writable volumes that the engine has made for this container, as for an image's VOLUME."""
-        local = (mount for mount in self.mounts if mount.get("Driver") == "local" and mount.get("RW"))
-        return [mount for mount in local if re.fullmatch("[0-9a-f]{64}", mount["Name"])]
-
-    def writes_path(self, paths: Mapping[str, str]) -> bool:
-        sources = [Path(mount.get("Source", "")) for mount in self.mounts if mount.get("RW")]
-        return any(source.is_relative_to(path) for source in sources for path in paths.values() if path)
-
-    def writes_name(self, volumes: Collection[str]) -> bool:
-        return any(one.get("RW") and one.get("Driver") == "volstore" and one["Name"] in volumes for one in self.mounts)
-
-
-def _facts(engine: str, shown: dict[str, Any]) -> Facts:
-    config, state = shown["Config"], shown["State"]
-    return Facts(
-        container=Container(engine, shown["Id"]),
-        name=shown["Name"].lstrip("/"),
-        labels=config.get("Labels") or {},
-        image=config["Image"],
-        image_id=shown["Image"].removeprefix("sha256:"),
-        status=state["Status"],
-        exit_code=state["ExitCode"],
-        is_unhealthy=(state.get("Health") or state.get("Healthcheck") or {}).get("Status") == "unhealthy",
-        created=datetime.fromisoformat(shown["Created"]).timestamp(),
-        started=datetime.fromisoformat(state["StartedAt"]).timestamp(),
-        restarts=shown.get("RestartCount", 0),
-        policy=(shown["HostConfig"].get("RestartPolicy") or {}).get("Name", ""),
-        is_removed=bool(shown["HostConfig"].get("AutoRemove")),
-        grace_seconds=max(0, config.get("StopTimeout") or GRACE_SECONDS),
-        has_own_grace=config.get("StopTimeout") not in (None, GRACE_SECONDS),
-        mounts=shown.get("Mounts") or (),
-        hostname_file=shown.get("HostnamePath", ""),
-        arguments=config.get("Cmd") or [],
-    )
 
 
 def _json_in(text: str) -> Any:
@@ -130,17 +61,49 @@ class Engines:
         return await self.run([engine, *words])
 
     async def inspect(self, some: Collection[Container]) -> list[Facts]:
+        """Describe containers, oldest first. Those that are gone or wrecked are left out."""
         found = []
         for engine in {each.engine for each in some}:
-            text = await self.ask(engine, "container", "inspect", *(each.id for each in some if each.engine == engine))
-            try:
-                found += [_facts(engine, shown) for shown in _json_in(text)]
-            except (ValueError, LookupError, TypeError) as error:
-                raise OSError(f"the output of {engine} inspect can't be read: {error!r}") from None
+            found += await self._inspect(engine, [each for each in some if each.engine == engine])
         for number, each in enumerate(found):
             id = await self._common_id(each.container.engine, each.image_id)
-            found[number] = each._replace(image_id=id, declared=self._news.declared.get(each.image_id, ()))
+            found[number] = each._replace(image_id=id, declared=self._news.image_volumes.get(each.image_id, ()))
         return sorted(found, key=lambda each: each.created)
+
+    async def _inspect(self, engine: str, some: Sequence[Container]) -> list[Facts]:
+        """A crash can leave a *wreck*: a stopped container that has lost its files, so that its engine can neither
+        describe nor start it. The engine's refusal is an answer about such a container, but its silence isn't."""
+        try:
+            text = await self.ask(engine, "container", "inspect", *(each.id for each in some))
+        except ExitError:
+            if middle := len(some) // 2:
+                return [*await self._inspect(engine, some[:middle]), *await self._inspect(engine, some[middle:])]
+            if some[0] in await self.listed(engine):
+                raise
+            if some[0] not in self._news.wrecks and some[0] in await self.listed(engine, "--all"):
+                self._news.wrecks.add(some[0])
+                complain(f"Warning: the container {some[0].id[:12]} is damaged: remove it with {engine} rm")
+            return []
+        try:
+            return [facts_in(engine, shown) for shown in _json_in(text)]
+        except (ValueError, LookupError, TypeError) as error:
+            raise OSError(f"the output of {engine} inspect can't be read: {error!r}") from None
+
+    async def has_ended_well(self, container: Container, since: float) -> bool:
+        """Return whether each of a container's ends since a date is known to have had the exit code 0. After a restart,
+        only Docker's recent events still have that code."""
+        filters = f"--filter=container={container.id}", "--filter=event=die"
+        times = f"--since={since:.3f}", f"--until={time.time():.3f}"
+        text = await self.ask(DOCKER, "events", *filters, *times) if container.engine == DOCKER else ""
+        return set(re.findall(r"[( ]exitCode=(\d+)", text)) == {"0"}
+
+    async def has_files(self, *folders: str) -> bool | None:
+        """Return whether there is anything but folders in these folders, or None if this user can't find that out."""
+        try:
+            search = ["find", "-H", *folders, "!", "-type", "d", "-print", "-quit"]
+            return bool(await self._children.output_of(search, ASK_SECONDS))
+        except OSError:
+            return None
 
     async def listed(self, engine: str, *options: str) -> list[Container]:
         """Return the containers that `ps` lists with these options."""
@@ -176,7 +139,7 @@ class Engines:
                 content = [shown["RootFS"]["Layers"], datetime.fromisoformat(shown["Created"]).timestamp(), settings]
             except (OSError, ValueError, LookupError, TypeError):  # A container's image may have been deleted.
                 return id
-            news.declared[id] = list((shown.get("Config") or {}).get("Volumes") or ())
+            news.image_volumes[id] = list((shown.get("Config") or {}).get("Volumes") or ())
             news.digests[id] = hashlib.sha256(json.dumps(content).encode()).hexdigest()[:32]
         return news.contents.get(news.digests[id], id)
 

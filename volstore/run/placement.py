@@ -1,109 +1,212 @@
-"""Says whether the data of a service's containers lies on the service's volumes, and how to save it if it doesn't."""
+"""Says whether the data of a service's containers lies on the service's volumes, and how to save it if it doesn't.
+
+These are pure functions. `_RULES` lists what is looked for, and survey.py gathers the `View` that the rules judge.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from volstore.linux.engines.containers import Container
-from volstore.run.engines import Facts
+from volstore.run.facts import Facts
 
 FILLING_SECONDS = 10.0
-"""A container with an unnamed volume gets so many seconds to show where it keeps its data."""
+"""A container gets so many seconds to show where it keeps its data."""
 _SCRATCH = ("/tmp", "/var/tmp", "/run", "/var/run", "/var/cache", "/var/log")
 """By the Filesystem Hierarchy Standard, a program keeps no data of its users there."""
-Points = Mapping[Container, Mapping[str, str]]
-"""For each container that was seen running, the volume that the kernel shows at each of its mount points."""
+
+
+class View(NamedTuple):
+    """What is known about a service's containers at the date `now`.
+
+    - `paths` has the path of each volume that some container must mount.
+    - `shown` has each container that was seen running. It maps the container's mount points to the volume, or the
+      folder in it, that the kernel shows there, such as "db/pg".
+    - `filled` names the containers' unnamed volumes that have files.
+    - `held` is like an entry of `shown`, for the last holder's `docker run`, which had one of the `held_images`.
+    - `is_guarded` says that this host's declarations differ from the last holder's, and that the owner hasn't allowed
+      that. Only then does a volume count as lacking although a container has it somewhere.
+    - `accepted` are the findings that the owner has accepted.
+    """
+
+    paths: Mapping[str, str]
+    containers: Sequence[Facts]
+    shown: Mapping[Container, Mapping[str, str]]
+    filled: Collection[str] = ()
+    now: float = 0
+    held: Mapping[str, str] = {}
+    held_images: Collection[str] = ()
+    is_guarded: bool = False
+    accepted: Collection[str] = ()
+
+    def volumes_in(self, each: Facts) -> dict[str, str]:
+        """Return the volume at each of a container's mount points."""
+        return {point: volume_of(source) for point, source in self.shown.get(each.container, {}).items()}
 
 
 class Verdict(NamedTuple):
-    """`misplaced` and `would_delete` are as in protocol/work.py. `lacking` are the volumes that no container has, or
-    that a local volume hides."""
+    """The first four fields are as in protocol/work.py. `lacking` are the volumes in whose place the containers would
+    serve an empty folder. `is_in_doubt` says that the mounts are right, but that an unnamed volume may yet get data."""
 
     misplaced: str = ""
     would_delete: bool = False
+    finding: str = ""
+    lies_in: str = ""
     lacking: Sequence[str] = ()
+    is_in_doubt: bool = False
 
 
-def judge(paths: Mapping[str, str], found: Sequence[Facts], points: Points) -> Verdict | None:
-    """Judge the containers of a service, which must mount the volumes in `paths`. Returns None if it is too early."""
-    waiting = [each for each in found if each.container not in points]
-    if len(waiting) == len(found):
+def volume_of(source: str) -> str:
+    return source.partition("/")[0]
+
+
+def unmounted(volume: str) -> str:
+    """Return the finding that no container mounts a volume."""
+    return f"unmounted {volume}"
+
+
+def verdict_on(view: View) -> Verdict | None:
+    """Return the first finding that the owner hasn't accepted, or an empty verdict. Returns None if it is too early."""
+    if not any(each.container in view.shown for each in view.containers):
         return None
-    for each in found:
-        shown = points.get(each.container, {})
-        for mount in (one for one in each.mounts if one.get("Driver") == "local" and one.get("RW")):
+    verdicts = (verdict for rule in _RULES for verdict in rule(view))
+    return next((each for each in verdicts if each is None or each.finding not in view.accepted), Verdict())
+
+
+def _hidden_folders(view: View) -> Iterator[Verdict]:
+    """Find a volume of the engine that lies over a folder of the service's volume, as an image's VOLUME may."""
+    for each in view.containers:
+        volumes = view.volumes_in(each)
+        for mount in (one for one in _writable(each) if one.get("Driver") == "local"):
             target = Path(mount["Destination"])
-            if str(target) not in shown and (above := [shown[str(at)] for at in target.parents if str(at) in shown]):
+            above = [volumes[str(at)] for at in target.parents if str(at) in volumes]
+            if above and str(target) not in volumes:
                 text = f"a local volume hides volume {above[0]} at {target} in the container {each.name}"
-                return Verdict(
-                    text + _cure(each, str(target)), each.is_removed and mount in each.unnamed_volumes, above[:1]
+                yield _found(view, each, str(target), text, f"hidden {target}")._replace(
+                    would_delete=each.is_removed and mount in each.unnamed_volumes,
+                    lacking=above[:1] if view.is_guarded else (),
                 )
-    mounted = {volume for shown in points.values() for volume in shown.values()}
-    unmounted = [
-        id for id, path in paths.items() if id not in mounted and not any(_asks(one, id, path) for one in found)
+
+
+def _unmounted_volumes(view: View) -> Iterator[Verdict | None]:
+    """Find the volumes that no container has, and that no container has asked for."""
+    mounted = {volume for each in view.containers for volume in view.volumes_in(each).values()}
+    lacking = [
+        id
+        for id, path in view.paths.items()
+        if id not in mounted
+        and unmounted(id) not in view.accepted
+        and not any(_asks(each, id, path) for each in view.containers)
     ]
-    if not unmounted:
-        return Verdict()
+    if not lacking:
+        return
     # A container that has yet to run may reach the volume through one of the engine's named volumes.
+    waiting = [each for each in view.containers if each.container not in view.shown]
     if any(mount.get("Driver") == "local" for each in waiting for mount in each.mounts):
-        return None
-    elsewhere = [
-        (each, one["Destination"])
-        for each in found
-        for one in each.mounts
-        if one.get("RW") and one["Destination"] not in points.get(each.container, ())
-    ]
-    each, place = elsewhere[0] if elsewhere else (found[0], "PATH")
-    text = f"no container mounts volume {unmounted[0]}, which is at {paths[unmounted[0]] or '$VOLSTORE_PATH'}"
-    return Verdict(text + _cure(each, place), each.is_removed, unmounted)
+        yield None
+    elsewhere = (
+        (each, mount["Destination"])
+        for each in view.containers
+        for mount in _writable(each)
+        if mount["Destination"] not in view.shown.get(each.container, ())
+    )
+    each, place = next(elsewhere, (view.containers[0], "PATH"))
+    text = f"no container mounts volume {lacking[0]}, which is at {view.paths[lacking[0]] or '$VOLSTORE_PATH'}"
+    yield _found(view, each, place, text, unmounted(lacking[0]))._replace(lacking=lacking)
 
 
-def compare(
-    each: Facts, volumes: Collection[str], own: Mapping[str, str], held: Mapping[str, str], images: Collection[str]
-) -> Verdict:
-    """Compare a container's mounts with those that the last holder's had. Both map paths in the container to a volume
-    or a folder in it. Nothing else may be mounted at such a path. Only an image that isn't among that holder's `images`
-    may do without all of a volume's paths."""
+def _other_paths(view: View) -> Iterator[Verdict]:
+    """Find a path at which the last holder's container had a volume, and at which this host's has something else. Only
+    an image that the last holder didn't have may do without all of a volume's paths."""
+    each = view.containers[0]
+    own = view.shown.get(each.container, {})
     mounted = {mount["Destination"]: "" for mount in each.mounts} | dict(own)
-    for volume in volumes:
-        had = {place: source for place, source in held.items() if Path(source).is_relative_to(volume)}
-        wrong = [place for place, source in had.items() if mounted.get(place, source) != source]
-        if wrong or (had and had.keys().isdisjoint(own) and each.image_id in images):
+    for volume in view.paths if view.is_guarded else ():
+        had = {place: source for place, source in view.held.items() if volume_of(source) == volume}
+        linked = _through_links(each, own, volume, view.paths[volume])
+        wrong = [place for place, source in had.items() if mounted.get(place, source) != source and place not in linked]
+        if wrong or (had and had.keys().isdisjoint(own) and each.image_id in view.held_images):
             place = min(wrong or had)
             text = f"the container {each.name} lacks {had[place]} at {place}, where the last holder's had it"
-            return Verdict(text + _cure(each, place), each.is_removed, [volume])
-    return Verdict()
+            yield _found(view, each, place, text, f"other {place}")._replace(lacking=[volume])
 
 
-def judge_declared(found: Sequence[Facts], points: Points, filled: Collection[str], now: float) -> Verdict | None:
-    """An image's VOLUME says where its data lies. Find a container that has something else at such a path, and a
-    service's volume at a stray path, as after a slip in a bind. That something is a folder around the service's path,
-    or an unnamed volume with files, as listed in `filled`. Returns None if it is too early."""
-    verdict: Verdict | None = Verdict()
-    for each in found:
-        shown, targets = points.get(each.container, {}), {str(Path(one["Destination"])): one for one in each.mounts}
+def _folders_around(view: View) -> Iterator[Verdict]:
+    """An image's VOLUME says where its data lies. Find a folder of the host at such a path, which has the service's
+    path somewhere inside, as after a slip in a bind."""
+    for each in view.containers:
+        volumes, targets = view.volumes_in(each), {str(Path(one["Destination"])): one for one in each.mounts}
         folders = [at for at, one in targets.items() if at in each.declared and one.get("RW") and not one.get("Name")]
         # A volume that shows without a mount of its own has come along with a folder around it.
-        for point in (one for one in _strays(each, shown) if one not in targets):
+        for point in (one for one in _strays(each, volumes) if one not in targets):
             if place := next((one for one in folders if _is_in(point, [one])), ""):
-                text = f"the container {each.name} has a folder of this host at {place}, and volume {shown[point]} only"
-                return Verdict(f"{text} at {point}{_cure(each, place)}")
-        for mount in in_doubt(each, shown):
-            if mount["Name"] in filled:
-                place, point = mount["Destination"], min(_strays(each, shown))
-                text = f"the container {each.name} mounts volume {shown[point]} at {point}, but has files in an unnamed"
-                return Verdict(f"{text} volume at {place}{_cure(each, place)}, or name that volume", each.is_removed)
-            verdict = None if abs(now - each.started) < FILLING_SECONDS else verdict
-    return verdict
+                text = f"the container {each.name} has a folder of this host at {place}, and volume {volumes[point]}"
+                verdict = _found(view, each, place, f"{text} only at {point}", f"around {place}")
+                yield verdict._replace(would_delete=False)
 
 
-def in_doubt(each: Facts, shown: Collection[str]) -> list[Mapping[str, Any]]:
-    """Return the unnamed volumes that may have data in place of the service's volumes, which are at `shown`."""
-    if not _strays(each, shown):
-        return []
-    return [mount for mount in each.unnamed_volumes if not _is_in(mount["Destination"], _SCRATCH)]
+def _filled_unnamed_volumes(view: View) -> Iterator[Verdict]:
+    """Find an unnamed volume with files, in a container that has the service's volume at a path of no VOLUME."""
+    is_in_doubt = False
+    for each in view.containers:
+        volumes = view.volumes_in(each)
+        point = min(_strays(each, volumes), default="")
+        for mount in for_data(each) if point else ():
+            if mount["Name"] in view.filled:
+                place = mount["Destination"]
+                text = f"the container {each.name} mounts volume {volumes[point]} at {point}, but has files in an"
+                yield _found(view, each, place, f"{text} unnamed volume at {place}", f"unnamed {place}")
+            else:
+                is_in_doubt |= abs(view.now - each.started) < FILLING_SECONDS
+    if is_in_doubt:
+        yield Verdict(is_in_doubt=True)
+
+
+_RULES: Sequence[Callable[[View], Iterator[Verdict | None]]] = (
+    _hidden_folders,
+    _unmounted_volumes,
+    _other_paths,
+    _folders_around,
+    _filled_unnamed_volumes,
+)
+
+
+def for_data(each: Facts) -> list[Mapping[str, Any]]:
+    """Return a container's unnamed volumes that may have data."""
+    some = (mount for mount in each.unnamed_volumes if not _is_in(mount["Destination"], _SCRATCH))
+    return sorted(some, key=lambda mount: mount["Destination"])
+
+
+def _found(view: View, each: Facts, place: str, text: str, finding: str) -> Verdict:
+    """Describe data that lies at a path in a container, and not on the service's volumes."""
+    engine = each.container.engine
+    names = [mount["Name"] for mount in for_data(each) if mount["Destination"] == place and not each.is_removed]
+    lies_in = next((f"{engine} volume {name}" for name in names if name in view.filled), "")
+    where = f". That data lies in the {lies_in}. Save it" if lies_in else ". Before the container stops, save its data"
+    cure = (
+        f"{where} with a dump, or with {engine} cp {each.name}:{place} DIRECTORY. Then bind the service's path at "
+        f"{place}, and restore the data. For a mere cache, use a tmpfs"
+    )
+    return Verdict(text + cure, each.is_removed, finding, lies_in)
+
+
+def _writable(each: Facts) -> list[Mapping[str, Any]]:
+    """Docker lists the mounts in changing orders, and each new text of a verdict would be an entry in the log."""
+    return sorted((mount for mount in each.mounts if mount.get("RW")), key=lambda mount: mount["Destination"])
+
+
+def _through_links(each: Facts, shown: Mapping[str, str], volume: str, path: str) -> set[str]:
+    """Return the mount points whose source is a link on the volume. Such a link is the same on all hosts, and its
+    target may change at any time, as when a certificate is renewed."""
+    binds = {mount["Destination"]: Path(mount.get("Source", "")) for mount in each.mounts}
+    return {
+        point
+        for point, source in binds.items()
+        if path and point in shown and source.is_relative_to(path)
+        if volume / source.relative_to(path) != Path(shown[point])
+    }
 
 
 def _strays(each: Facts, shown: Collection[str]) -> list[str]:
@@ -121,11 +224,3 @@ def _asks(each: Facts, volume: str, path: str) -> bool:
     sources = [Path(mount["Source"]) for mount in each.mounts if mount.get("Source") and path]
     is_bound = any(source.is_relative_to(path) or Path(path).is_relative_to(source) for source in sources)
     return is_bound or each.writes_name([volume])
-
-
-def _cure(each: Facts, place: str) -> str:
-    return (
-        f". Before the container stops, save its data with a dump, or with {each.container.engine} cp "
-        f"{each.name}:{place} DIRECTORY. Then bind the service's path at {place}, and restore the data. "
-        "For a mere cache, use a tmpfs"
-    )

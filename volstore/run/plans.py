@@ -11,12 +11,14 @@ from volstore.protocol.work import MOST_IMAGES
 
 
 class Plan(NamedTuple):
-    """`mounts` is as in an inventory (protocol/work.py). `networks` are those that Compose expects to exist."""
+    """`mounts` is as in an inventory (protocol/work.py). `networks` are those that Compose expects to exist.
+    `parts` are the services of the file that the command starts, so those of other profiles aren't among them."""
 
     project: Project | None = None
     images: Sequence[str] = ()
     mounts: Mapping[str, str] = {}
     networks: Sequence[str] = ()
+    parts: Sequence[str] = ()
 
 
 def mounts_of(part: str, binds: Mapping[str, str], paths: Mapping[str, str]) -> dict[str, str]:
@@ -44,4 +46,5 @@ def plan_of(project: Project, config: Mapping[str, Any], paths: Mapping[str, str
         sorted({part["image"] for part in started.values() if "image" in part}),
         mounts if is_whole and all(paths.values()) else {},
         sorted({each["name"] for each in networks if each.get("external")}),
+        sorted(started),
     )

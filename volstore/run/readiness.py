@@ -1,19 +1,22 @@
 """Looks again and again at what this host could serve with, and keeps the service's containers down between turns.
 
 A standby may wait for months. Meanwhile a clean-up removes its images, which always count as unused, or the holder gets
-newer ones. Nobody would notice that before the failover.
+newer ones. Nobody would notice that before the failover. So a standby rehearses its start, and reports what it finds as
+a doubt, which costs no turn.
 """
 
 from __future__ import annotations
 
 import contextlib
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from volstore.cli_common.output import complain
 from volstore.linux.engines import containers
-from volstore.run import images
+from volstore.linux.process.workload import ExitError
+from volstore.run import clients, images
+from volstore.run.barrier import Barrier
 from volstore.run.engines import Engines
 from volstore.run.service import News, Service
 
@@ -27,9 +30,9 @@ def _last_line(error: OSError) -> str:
 
 
 class Readiness:
-    def __init__(self, service: Service, news: News, engines: Engines) -> None:
-        self._service, self._news, self._engines = service, news, engines
-        news.own_images = images.named_in(service.command)
+    def __init__(self, service: Service, news: News, engines: Engines, barrier: Barrier) -> None:
+        self._service, self._news, self._engines, self._barrier = service, news, engines, barrier
+        news.own_images, news.scripts = images.named_in(service.command), clients.scripts_of(service)
         self.has_read = service.compose is None
         """Whether this run has tried to read its Compose file."""
         self._places = list(filter(None, service.paths.values()))
@@ -47,9 +50,10 @@ class Readiness:
 
     async def _look(self) -> None:
         news, program = self._news, self._service.command[0]
-        wanted, turn, daemon = news.holders_images, news.turn, containers.docker_daemon()
+        wanted, occasion, daemon = news.holders_images, self._occasion(), containers.docker_daemon()
         # During a turn the Compose file may lie on the volume, where reading it could keep the volume from leaving.
         doubt = "" if news.has_turn else await self._read_project()
+        news.scripts = news.scripts if news.has_turn else clients.scripts_of(self._service)
         self.has_read = True
         news.wake()
         is_there = news.has_turn or self._has_program_on_volume or shutil.which(program)
@@ -59,9 +63,35 @@ class Readiness:
             news.images = images.versions(wanted, own, await self._image_ids([*dict.fromkeys([*wanted, *own])]))
         except OSError as error:
             doubt = f"its images can't be checked: {_last_line(error)}"
+        news.wake()
+        may_rehearse = news.is_service and news.is_queued and not news.has_turn
+        doubt = doubt or (await self._rehearse() if may_rehearse else "")
         news.doubt = doubt
         news.wake()
-        await self._pause(lambda: (news.holders_images, news.turn) != (wanted, turn), daemon)
+        await self._pause(lambda: self._occasion() != occasion, daemon)
+
+    def _occasion(self) -> object:
+        """A change of this value calls for a new look."""
+        news = self._news
+        return news.holders_images, news.turn, news.is_queued, news.has_turn
+
+    async def _rehearse(self) -> str:
+        """Return why the command wouldn't start on this host now, or ""."""
+        engines = self._engines
+        try:
+            networks = clients.networks_in(self._service.command) if engines.present() else []
+            return await self._barrier.rehearse() or await self._lacking_network(engines.own, networks)
+        except OSError as error:
+            return f"its engine can't say which containers could write the volume: {_last_line(error)}"
+
+    async def _lacking_network(self, engine: str, networks: Sequence[str]) -> str:
+        """Say which of the networks this host lacks, unless the hook may make them. Raises OSError."""
+        for network in () if self._service.on_start else networks:
+            try:
+                await self._engines.ask(engine, "network", "inspect", "--", network)
+            except ExitError:
+                return f"it lacks the external network {network}; make it there with {engine} network create"
+        return ""
 
     async def _image_ids(self, names: list[str]) -> dict[str, str]:
         engines, ids = self._engines, dict[str, str]()
@@ -77,6 +107,7 @@ class Readiness:
             plan = await self._engines.read_project()
         except OSError as error:
             self._news.own_images, self._news.planned_mounts = [], {}
+            self._news.parts = self._news.parts if self._news.has_turn else ()
             is_expected = self._service.on_start or any(path in str(error) for path in (*self._places, "/nonexistent"))
             return "" if is_expected else f"its Compose file can't be read: {_last_line(error)}"
         # The hook may write the Compose file, or make its networks.
@@ -84,12 +115,11 @@ class Readiness:
         self._news.planned_mounts = {} if self._service.on_start else dict(plan.mounts)
         if not self._news.has_turn:
             self._news.note_project(plan.project)
-        for network in () if self._service.on_start else plan.networks:
-            try:
-                await self._engines.ask(containers.DOCKER, "network", "inspect", "--format={{.Id}}", "--", network)
-            except OSError:
-                return f"it lacks the external network {network}; make it there with docker network create"
-        return ""
+            self._news.parts = plan.parts
+        try:
+            return await self._lacking_network(containers.DOCKER, plan.networks)
+        except OSError as error:
+            return f"its networks can't be checked: {_last_line(error)}"
 
     async def keep_project_down(self) -> None:
         """Stop the project's containers whenever they run on this standby, until the task is cancelled. A blocked path

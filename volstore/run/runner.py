@@ -28,8 +28,9 @@ from volstore.run.engines import Engines
 from volstore.run.network import Network
 from volstore.run.readiness import Readiness
 from volstore.run.service import NOT_STARTED, News, Service
+from volstore.run.sickness import STUCK_SECONDS, UNKILLABLE_SECONDS
 from volstore.run.standing import Standing
-from volstore.run.turn import STUCK_SECONDS, UNKILLABLE_SECONDS, Turn
+from volstore.run.turn import Turn
 
 MOUNT_SECONDS = 300.0
 """The run gives up if a volume isn't mounted within so many seconds."""
@@ -68,7 +69,8 @@ class Runner:
         self._children = Children()
         self._engines = Engines(service, self._news, self._children)
         self._barrier = Barrier(service, self._news, self._children)
-        self._readiness = Readiness(service, self._news, self._engines)
+        """The barrier that this run asks while it waits. Each turn has a barrier of its own."""
+        self._readiness = Readiness(service, self._news, self._engines, self._barrier)
         self._waits = f"standby: {service.volume}"
         """The node agent's latest description of this run's place in the queue."""
         self._on_terminal = sys.stderr.isatty()
@@ -131,6 +133,7 @@ class Runner:
         """The node agent starts a refused container again once its volume is free, if the container has a restart
         policy. That could be the service's own from before a power cut. A failure here is left to the barrier."""
         await self._news.until(lambda: self._news.is_queued and self._news.is_service)
+        self._barrier.members.begin()  # The scripts may have changed.
         await self._barrier.disarm()
 
     async def _stand_by(self) -> None:
@@ -140,7 +143,7 @@ class Runner:
         (_, path), *others = service.paths.items()
         asked = {**service.first_use, "Path": path, "Others": dict(others), "HasCgroup": self._cgroup is not None}
         asked["HasContainers"], asked["IsService"] = service.has_containers, news.is_service
-        asked["NamesEngine"] = bool(self._barrier.engines_named)
+        asked["NamesEngine"] = bool(self._barrier.members.engines_named)
 
         def request() -> Line:
             return {**asked, "Turn": news.turn, "InTurn": self._in_turn, **self._standing.fields()}
@@ -155,7 +158,8 @@ class Runner:
                 news.is_queued, news.state = True, line.get("State", news.state)
                 news.holders_images, news.key = line.get("Images", news.holders_images), line.get("Key", news.key)
                 news.mounted, news.contents = line.get("Mounted", news.mounted), line.get("Contents", news.contents)
-                news.places = line.get("Places", news.places)
+                news.places, news.accepted = line.get("Places", news.places), line.get("Accepted", news.accepted)
+                news.holders_digests = line.get("Declared", news.holders_digests)
                 if line.get("Turn", news.turn) != news.turn:
                     continue  # This line is about an earlier turn, which has ended.
                 news.has_turn, news.relief = line["Kind"] == "turn", line.get("Relief")
@@ -184,7 +188,6 @@ class Runner:
                         cgroup=cgroup,
                         network=self._network,
                         engines=self._engines,
-                        barrier=self._barrier,
                     )
                     await stack.enter_async_context(self._turn.watched())
                     end = await self._turn.serve()
@@ -248,17 +251,17 @@ class Runner:
         news, turn = self._news, self._turn
         self._in_turn, news.unready = False, NOT_STARTED
         inventory = self._standing.inventory()
-        news.used, news.left_behind, news.crashing, news.verdict = {}, [], "", None
+        news.forget_turn()
         news.wake()
 
         def is_sick() -> bool:
-            return turn is not None and turn.is_sick
+            return turn is not None and turn.sickness.is_sick
 
         async with contextlib.AsyncExitStack() as stack:
             if news.agent_takes_reports:
                 news.turn, news.has_turn = news.turn + 1, False
                 asked = {"Turn": news.turn, "Event": end.event, "Text": end.text, "Taken": end.is_taken}
-                asked["MayStay"] = turn is not None and not (turn.is_sick or turn.may_be_fenced)
+                asked["MayStay"] = turn is not None and not (turn.sickness.is_sick or news.may_be_fenced)
                 asked["WasKilled"] = turn is not None and turn.may_have_left_container
                 asked["Inventory"] = inventory
                 telling = await stack.enter_async_context(news.beside(self._agent.done("turn-over", asked)))
@@ -285,7 +288,9 @@ class Runner:
             await news.until(releasing.done, RELEASE_SECONDS)
             # Before it exits, the run must report that its host is stuck, because nobody else would.
             if turn is not None and is_sick():
-                await news.until(lambda: releasing.done() or turn.has_told_stuck, UNKILLABLE_SECONDS + STUCK_SECONDS)
+                await news.until(
+                    lambda: releasing.done() or turn.sickness.has_told_stuck, UNKILLABLE_SECONDS + STUCK_SECONDS
+                )
             if not releasing.done():
                 complain(f"Warning: {self._service.volume} hasn't left this host yet; the node agent sees to that")
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import hashlib
 import json
 import os
@@ -15,25 +16,30 @@ import re
 import signal
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from volstore.cli_common.output import complain
 from volstore.linux import systemd
 from volstore.linux.addresses import Address
 from volstore.linux.engines.compose import Project
+from volstore.linux.engines.containers import Container
 from volstore.linux.process.workload import Account
 from volstore.protocol.control_socket import Line
 from volstore.protocol.service_states import MAINTENANCE, RUNNING
 from volstore.run.checks import Health
 from volstore.run.compose import ComposeCommand, parse
+from volstore.run.placement import Verdict
 from volstore.run.standstills import Standstills
-
-if TYPE_CHECKING:
-    from volstore.run.placement import Verdict
 
 T = TypeVar("T")
 _STARTS_CONTAINERS = re.compile(r"(?:^|[;&|(\n])\s*(?:exec\s+)?(?:\S*/)?(?:docker|(?:docker|podman)[-\s]compose)\s")
 """Matches a shell command that runs Docker or Compose."""
+
+
+@functools.lru_cache(maxsize=4)
+def _digest(text: str, key: str) -> str:
+    """The digest is keyed and slow, because the text may contain a password."""
+    return hashlib.scrypt(text.encode(), salt=key.encode(), n=1 << 14, r=8, p=1, dklen=16).hex()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,12 +68,11 @@ class Service:
     may_differ: bool = False
 
     def digest(self, key: str) -> str:
-        """Return a digest of what must be alike on all hosts; addresses are compared on their own. The digest is keyed
-        and slow, because the command may contain a password."""
+        """Return a digest of what must be alike on all hosts; addresses and scripts are compared on their own.
+        Units of earlier releases must arrive at the same digest."""
         user, check = self.user and self.user.variables.get("USER"), self.health and self.health.command
         options = user, self.stop_signal.name, self.stop_seconds, check, self.on_start, self.on_stop
-        words = json.dumps([sorted(self.paths.items()), self.command, options]).encode()
-        return hashlib.scrypt(words, salt=key.encode(), n=1 << 14, r=8, p=1, dklen=16).hex()
+        return _digest(json.dumps([sorted(self.paths.items()), self.command, options]), key)
 
     @property
     def volume(self) -> str:
@@ -142,14 +147,22 @@ class News:
         """The volumes that the last holder's containers had."""
         self.places: dict[str, str] = {}
         """The last holder's `mounts`."""
+        self.holders_digests: Sequence[str] = ()
+        """The last holder's `digests_of`."""
+        self.accepted: Sequence[str] = ()
+        """The findings about the place of the data that the owner has accepted (placement.py)."""
+        self.scripts = ""
+        """The text of the scripts that this host would run now, or has started its turn with."""
         self.project: Project | None = None
+        self.parts: Sequence[str] = ()
+        """The parts of the project that this host's Compose file declares, or none if that file can't be read."""
         self.holders_images: dict[str, str] = {}
         """The images that the last holder has used, each with its ID."""
         self.contents: dict[str, str] = {}
         """For the digest of an image's content, the ID under which all hosts report that image."""
         self.digests: dict[str, str] = {}
         """The digests of the contents of the images that this run has seen, by their IDs."""
-        self.declared: dict[str, list[str]] = {}
+        self.image_volumes: dict[str, list[str]] = {}
         """The paths of the same images' VOLUME."""
         self.own_images: Sequence[str] = ()
         """The names of the images in this host's command or Compose file."""
@@ -164,6 +177,11 @@ class News:
         self.doubt = ""
         self.verdict: Verdict | None = None
         """Where this turn's containers have their data, once that is known."""
+        self.is_empty = self.is_settled = False
+        """These two are as in the run's `Remarks` (protocol/work.py)."""
+        self.disarmed: list[str] = []
+        self.wrecks: set[Container] = set()
+        """The damaged containers that the log has named already."""
         self.ending: signal.Signals | None = None
         """The signal that has asked the run to end. SIGTERM replaces any other signal that came before it."""
         self.standstills = Standstills(self.wake)
@@ -173,6 +191,22 @@ class News:
     @property
     def in_maintenance(self) -> bool:
         return self.state == MAINTENANCE
+
+    @property
+    def may_be_fenced(self) -> bool:
+        """Whether this host was fenced, or has stood still and no server has said yet that it wasn't fenced."""
+        return self.is_fenced or (self.agent_takes_reports and self.standstills.are_unsettled)
+
+    def digests_of(self, service: Service) -> list[str]:
+        """Return the digests of this host's command and of its scripts. Both are empty for a job."""
+        if not (self.is_service and self.key):
+            return ["", ""]
+        return [service.digest(self.key), self.scripts and _digest(self.scripts, self.key)]
+
+    def forget_turn(self) -> None:
+        """Forget what the containers of a turn have shown."""
+        self.used, self.left_behind, self.crashing, self.verdict = {}, [], "", None
+        self.is_empty = self.is_settled = False
 
     def note_project(self, project: Project | None) -> None:
         """Take note of the service's project. What its containers have shown about the same project stays known."""

@@ -6,8 +6,6 @@ queue, which is repeated whenever the node agent restarts.
 
 from __future__ import annotations
 
-import functools
-
 from volstore.common.version import running_version
 from volstore.protocol.control_socket import Line
 from volstore.run.agent import Agent
@@ -19,7 +17,7 @@ from volstore.run.service import NOT_STARTED, News, Service
 class Standing:
     def __init__(self, service: Service, news: News, agent: Agent) -> None:
         self._addresses = [str(address).partition("/")[0] for address in service.addresses]
-        self._service, self._news, self._digest = service, news, functools.cache(service.digest)
+        self._service, self._news = service, news
         self._agent = agent
         self._told: Line = {}
 
@@ -37,9 +35,10 @@ class Standing:
     def inventory(self) -> Line:
         """Return what this run has found of its service on this host (protocol/work.py)."""
         news, verdict = self._news, self._news.verdict or Verdict()
+        command, scripts = news.digests_of(self._service)
         return {
             "Findings": {
-                "Command": self._digest(news.key) if news.is_service and news.key else "",
+                "Command": command,
                 "Version": running_version(),
                 "Contents": {news.digests[id]: id for id in news.used.values() if id in news.digests},
                 "MayDiffer": self._service.may_differ,
@@ -47,6 +46,14 @@ class Standing:
                 "IsChecked": news.verdict is not None,
                 "Misplaced": verdict.misplaced,
                 "WouldDelete": verdict.would_delete,
+            },
+            "Remarks": {
+                "Scripts": scripts,
+                "Finding": verdict.finding,
+                "LiesIn": verdict.lies_in,
+                "IsEmpty": news.is_empty,
+                "IsSettled": news.is_settled,
+                "Disarmed": news.disarmed,
             },
             "Used": news.used,
             "Images": news.images,

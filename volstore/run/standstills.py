@@ -1,7 +1,7 @@
 """Notices that this host has stood still, as a paused virtual machine or a suspended host does.
 
 The host may have been fenced during a *standstill* without learning of it, and the next host may be running the service
-already. So the service must not go on until a server has said that this host wasn't fenced (see turn.py).
+already. So the service must not go on until a server has said that this host wasn't fenced (see guard.py).
 """
 
 from __future__ import annotations

@@ -149,9 +149,9 @@ from volstore.core.replicas.checks import CompareCopies, ReportChecks
 from volstore.core.replicas.reports import ReportCopies, ReportPool
 from volstore.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.core.standbys.commands import JoinQueue, JoinQueueAsJob, JoinQueueWithOthers, LeaveQueue, MoveVolume
-from volstore.core.standbys.inventories import ReportFindings, ReportInventory
-from volstore.core.standbys.owner import ForgetServiceVolume, SetServiceState
-from volstore.core.standbys.rows import Findings, Inventory, Standing
+from volstore.core.standbys.inventories import ReportFindings, ReportInventory, ReportRemarks
+from volstore.core.standbys.owner import AcceptServiceData, ForgetServiceVolume, SetServiceState
+from volstore.core.standbys.rows import Findings, Inventory, Remarks, Standing
 from volstore.core.standbys.services import ReportService
 from volstore.core.standbys.standing import ReportStanding
 from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
@@ -315,6 +315,8 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (replicas.UseCopy("p", "ext-v", "n1", 1), set()),
     (ReportInventory("default", "v", "n1", "run", Inventory()), {"n1"}),
     (ReportFindings("default", "v", "n1", "run", Inventory(), Findings()), {"n1"}),
+    (ReportRemarks("default", "v", "n1", "run", Inventory(), Findings(), Remarks()), {"n1"}),
+    (AcceptServiceData("default", "v"), {"write"}),
     (SetServiceState("default", "v", "stopped"), {"write"}),
     (ForgetServiceVolume("default", "v"), {"write"}),
     (MoveVolume("default", "v", "n1"), {"write"}),

@@ -45,6 +45,7 @@ REFUSED = {
     "renewLease": 409,
     "forgetSnapshot": 404,
     "forgetServiceVolume": 404,
+    "acceptServiceData": 404,
     **dict.fromkeys(("deleteKeptVolume", "emptyBin", "forgetKeptVolume", "revertVolume"), 404),
     **dict.fromkeys(("readVolumeCopies", "replaceVolumeCopy", "useVolumeCopy", "compareVolumeCopies"), 404),
     **dict.fromkeys(("askAboutCopy", "recallCopies"), 404),

@@ -13,7 +13,7 @@ from volstore.protocol import plugin_properties
 from volstore.protocol.service_events import CUT_OFF, REACHES
 from volstore.protocol.work import Sickness
 from volstore.run.service import News
-from volstore.run.turn import Turn
+from volstore.run.sickness import SicknessWatch
 
 
 @pytest.mark.parametrize(
@@ -60,32 +60,12 @@ async def test_a_holder_of_several_volumes_names_only_the_ways_of_the_one_that_h
     agent = SimpleNamespace(done=lambda do, asked: reports.put(asked))
     news = News()
     news.agent_takes_reports = True
-    service = SimpleNamespace(
-        volume="db",
-        command=["db"],
-        storage_seconds=0,
-        paths={"db": "", "wal": ""},
-        has_containers=False,
-        variables=dict,
-    )
-    children = SimpleNamespace(output_of=None)
-    turn = Turn(
-        service,
-        news,
-        agent,
-        children,
-        holds={},
-        directories={"db": "/", "wal": "/"},
-        cgroup=None,
-        network=None,
-        engines=SimpleNamespace(own=""),
-        barrier=SimpleNamespace(engines_named=set()),
-    )
-    turn._storage = [
+    sickness = SicknessWatch(news, agent, None, {"db": "/", "wal": "/"}, 0)
+    sickness._storage = [
         SimpleNamespace(ways=["tcp:127.0.0.1:1"], doubt="", is_hung=False),
         SimpleNamespace(ways=["tcp:127.0.0.2:1"], doubt="the storage of wal doesn't answer", is_hung=True),
     ]
-    telling = asyncio.create_task(turn._tell_sickness())
+    telling = asyncio.create_task(sickness._tell_sickness())
     try:
         assert (await asyncio.wait_for(reports.get(), 30))["Ways"] == ["tcp:127.0.0.2:1"]
     finally:

@@ -1,7 +1,8 @@
 """An owner updates, moves and reboots a service, and runs jobs on its volume, in an order that a seed draws.
 
 - An earlier version gets updated data only after the holder has died or was fenced.
-- No move or drain is accepted while it would delete data.
+- No move or drain is accepted while it would delete data, unless the owner has accepted the loss of that data.
+- Health names each engine's volume with misplaced data until the owner has accepted it.
 - A job never keeps the service from joining its queue, however the job has ended.
 """
 
@@ -12,14 +13,15 @@ import pytest
 
 from tests.core.attachments.helpers import report
 from tests.core.machine import volume
-from tests.core.standbys import KEY, join, leave, takes, tell, with_inventories
+from tests.core.standbys import KEY, health, join, leave, takes, tell, with_inventories
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.nodes.commands import SetNodeStatus, UpdateDrain
 from volstore.core.nodes.rows import Drain
 from volstore.core.standbys import queue
 from volstore.core.standbys.commands import JoinQueueAsJob, LeaveQueue, MoveVolume
-from volstore.core.standbys.inventories import ReportFindings
-from volstore.core.standbys.rows import Findings, Inventory
+from volstore.core.standbys.inventories import ReportRemarks
+from volstore.core.standbys.owner import AcceptServiceData
+from volstore.core.standbys.rows import Findings, Inventory, Remarks, declared_service
 from volstore.protocol import service_events as events
 
 NODES = "abc"
@@ -31,15 +33,27 @@ class Owner:
     def __init__(self, seed):
         self.draw, self.machine = random.Random(seed), with_inventories(NODES, app="1")
         self.versions, self.data, self.holder, self.last, self.down = dict.fromkeys(NODES, 1), 1, "a", "a", set()
-        self.would_delete = False
+        self.would_delete, self.slips, self.stranded = False, 0, set()
         self.machine.register(volume("w", external_id="w"))
 
     def reports(self, node):
         images, holds = {"app": str(self.versions[node])}, node == self.holder
-        found = Findings(misplaced="beside", would_delete=True) if holds and self.would_delete else Findings()
-        self.machine.done(
-            ReportFindings(*KEY, node, "run", Inventory(images=images, used=images if holds else {}), found)
-        )
+        found, remarks, place = Findings(), Remarks(), f"place {self.slips}."
+        if holds and self.would_delete and place not in self.accepted():
+            found, remarks = Findings(misplaced=place, would_delete=True), Remarks(finding=place, lies_in=place)
+            self.stranded.add(place)
+        inventory = Inventory(images=images, used=images if holds else {})
+        self.machine.done(ReportRemarks(*KEY, node, "run", inventory, found, remarks))
+
+    def accepted(self):
+        return declared_service(self.machine.state.standbys.service(KEY)).accepted
+
+    def accept(self, node):
+        if node == self.holder:
+            self.machine.done(AcceptServiceData(*KEY))
+            self.reports(node)
+            assert "data-misplaced" not in health(self.machine), "ignored: an acceptance has had no effect"
+            self.would_delete, self.stranded = False, set()
 
     def gives_up(self):
         node, self.holder, self.would_delete = self.holder, "", False
@@ -55,6 +69,7 @@ class Owner:
     def slip(self, node):
         if node == self.holder:
             self.would_delete = not self.would_delete
+            self.slips += 1
             self.reports(node)
 
     def fail(self, node):
@@ -103,7 +118,9 @@ class Owner:
         if not self.machine.state.standbys.of_volume(*KEY):
             self.job()
         events = (self.update, self.update, self.slip, self.fail, self.move, self.move, self.shut_down, self.die)
-        (self.boot if node in self.down else self.draw.choice(events))(node)
+        (self.boot if node in self.down else self.draw.choice((*events, self.slip, self.accept)))(node)
+        told = " ".join(health(self.machine).values())
+        assert all(place in told for place in self.stranded), "forgotten: health doesn't name misplaced data"
         for row in self.machine.state.standbys.of_volume(*KEY):
             if row.state == "called" and not self.holder:
                 assert self.versions[row.node_id] >= self.data, "outdated: an earlier version gets updated data"

@@ -12,7 +12,7 @@ from volstore.cli_common.arguments import Duration, SingleDash, complete_volume,
 from volstore.cli_common.output import Failed, ago, complain, echo, failing, table
 from volstore.cli_common.short_ids import only_one
 from volstore.client import HttpError, SyncClient, segment
-from volstore.common.text import command_line
+from volstore.common.text import command_line, printable
 
 _STANDBYS = "/v1/standbys"
 _TELL_SECONDS = 0.7
@@ -76,13 +76,27 @@ def move(client: SyncClient, volume_id: str, node: str, copy: bool, detach: bool
 def move_service(client: SyncClient, volume_id: str, node: str, *, detach: bool, wait: float) -> None:
     with failing("moving volume"):
         node_id = _standby(client, rows := client.get(_STANDBYS, volume_id=volume_id), node)
+        warnings = _about_data(client, volume_id)  # The servers forget these with the holder's turn.
         client.put(f"/v1/volume/csi/{segment(volume_id)}/move", {"NodeID": node_id})
+        for text in warnings:
+            complain(f"Warning: {printable(text)}")
         if why := next((row.get("Difference") for row in rows if row["NodeID"] == node_id), ""):
             # The cure after the semicolon is left out, because a move is how an update takes effect.
             complain(f"Warning: node {node} differs from the holder: {why.partition('; ')[0]}")
         if not detach:
             _follow(client, volume_id, node_id, time.monotonic() + wait)
     echo(f'Volume "{volume_id}" {"is being moved to" if detach else "is on"} node {node}')
+
+
+def _about_data(client: SyncClient, volume_id: str) -> list[str]:
+    """Return what health says about data that wouldn't move with the service."""
+    try:
+        problems = client.get(f"/v1/volume/csi/{segment(volume_id)}/problems", notices="true")
+    except HttpError as error:
+        if error.status not in (400, 403, 404):  # The server is too old, or the move itself will say what is wrong.
+            raise
+        return []
+    return [one["Text"] for one in problems if one["Kind"] in ("data-misplaced", "volume-empty", "left-behind")]
 
 
 def _standby(client: SyncClient, rows: list[dict[str, Any]], given: str) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -18,7 +19,7 @@ from volstore.cli_common.arguments import SingleDash
 from volstore.cli_common.node_socket import answer
 from volstore.cli_common.output import Failed, complain, echo
 from volstore.common.text import command_line
-from volstore.protocol.phrases import NOT_ANSWERED
+from volstore.protocol.phrases import IMAGES_UNREPORTED, NOT_ANSWERED
 from volstore.protocol.work import OTHER_COMMAND
 
 if TYPE_CHECKING:
@@ -57,8 +58,8 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
     command to update the unit. A service that runs on this host isn't restarted, and takes the new command line up
     when it has moved or was stopped.
     """
-    from volstore.run.clients import doubts_about
-    from volstore.run.images import named_in, pull_missing
+    from volstore.run.clients import doubts_about, engines_in, text_of
+    from volstore.run.images import pull_missing
     from volstore.setup.services import program_for_units
 
     with _unit_of(given["namespace"], given["volume"]) as unit:
@@ -78,6 +79,12 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
             )
         for doubt in doubts_about(service):
             complain(f"Warning: {doubt}")
+        if "docker" in (engines := engines_in(text_of(service))) and _is_docker_unrecognized():
+            complain(
+                "Warning: Docker answers, but volstore doesn't recognize its daemon, because /run/docker.pid doesn't "
+                "name it, as with Ubuntu's snap. So volstore can neither compare images nor keep Docker from starting "
+                "an earlier container beside the service. Install Docker from the package docker.io or docker-ce"
+            )
         if why := pull_missing(service):
             complain(f"Warning: this host may lack images of the service, because {why}")
         if service.compose and unit.lacks_variables():
@@ -100,7 +107,7 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
         echo(f"Its log: {unit.log}")
         if status.startswith("standby") and not _findings(socket_path, service, 0, bool).get("IsDue"):
             _tell_difference(socket_path, service)
-        elif (service.compose or named_in(service.command)) and not is_former and not status.startswith("maintenance"):
+        elif engines and not is_former and not status.startswith("maintenance"):
             _tell_verdict(socket_path, service)
 
 
@@ -162,6 +169,19 @@ def _check_surroundings(service: Service, directory: Path) -> None:
         raise Failed(f"Error: the unit would start in {directory}, which a boot removes: change to another directory")
 
 
+def _is_docker_unrecognized() -> bool:
+    """The question may start a Docker that was stopped, as the service's command is about to do anyway."""
+    from volstore.linux.engines.containers import docker_daemon
+
+    if docker_daemon() is not None:
+        return False
+    try:
+        subprocess.run(["docker", "version"], capture_output=True, timeout=_QUEUE_SECONDS, check=True)
+    except (OSError, subprocess.SubprocessError):  # The command itself will say why Docker doesn't answer.
+        return False
+    return docker_daemon() is None
+
+
 def _runs_here(socket_path: Path, service: Service) -> bool:
     return any(
         hold["Kind"] == "run"
@@ -193,20 +213,39 @@ def _tell_difference(socket_path: Path, service: Service) -> None:
 
 
 def _tell_verdict(socket_path: Path, service: Service) -> None:
-    """Wait until the run has looked at its containers' mounts, and say whether their data is on the volumes."""
-    found = _findings(socket_path, service, _VERDICT_SECONDS, lambda found: found["IsChecked"] or not found["IsDue"])
+    """Wait until the run has looked at its containers and volumes, and say which data would move with the service."""
+
+    def is_final(found: Line) -> bool:  # A run or a node agent of 0.6.0 doesn't say whether the verdict is settled.
+        return bool(found["Misplaced"] or found.get("IsSettled", found["IsChecked"]) or not found["IsDue"])
+
+    found = _findings(socket_path, service, _VERDICT_SECONDS, is_final)
+    accept = _service_command("accept", service)
     if not found.get("IsChecked"):
         complain("Warning: no container of the service has been checked for its mounts yet; see volstore status")
     elif found["Misplaced"]:
         complain(f"Warning: the service's data isn't on its volume: {found['Misplaced']}")
+        complain(f"If the service needs none of that data after a move, run `{accept}`")
+    elif found.get("IsEmpty"):
+        complain(
+            "Warning: the service's containers have started, but its volumes are still empty. Check that each bind "
+            f"has the path at which its image keeps the data. If the volumes are rightly empty, run `{accept}`"
+        )
     else:
         echo("Its containers mount its volumes")
+    if left_behind := found.get("LeftBehind"):
+        complain("Warning: its containers can also write to these places, which stay behind on this host at a move:")
+        for place in left_behind:
+            complain(f"  {place}")
+
+
+def _service_command(verb: str, service: Service, *more: str) -> str:
+    where = {} if service.namespace == "default" else {"namespace": service.namespace}
+    return command_line(f"service {verb}", service.volume, *more, **where)
 
 
 def _warn_of_former_command(service: Service, misplaced: str) -> None:
-    where = {} if service.namespace == "default" else {"namespace": service.namespace}
+    stop, start = (_service_command(verb, service) for verb in ("stop", "start"))
     if misplaced:
-        stop, start = (command_line(f"service {verb}", service.volume, **where) for verb in ("stop", "start"))
         complain(
             f"Warning: the service goes on with its former command line, under which {misplaced}. To take the new "
             f"command line up, run `{stop}` and `{start}`"
@@ -214,7 +253,8 @@ def _warn_of_former_command(service: Service, misplaced: str) -> None:
         return
     complain(
         "Warning: the service goes on with its former command line on this host, until it moves or is stopped. Install "
-        f"it on a standby too, and run `{command_line('service move', service.volume, 'NODE', **where)}`"
+        f"it on a standby too, and run `{_service_command('move', service, 'NODE')}`. A move back to an earlier "
+        f"version of an image is refused, so for that run `{stop}` and `{start}`"
     )
 
 
@@ -228,5 +268,5 @@ def _first_news(unit: RunUnit, service: Service) -> str | None:
         if shown["ActiveState"] not in ("active", "reloading"):
             return None
         is_early = shown["StatusText"] in unanswered or shown["StatusText"].startswith("mounting")
-        if not is_early or time.monotonic() > end:
+        if not (is_early or IMAGES_UNREPORTED in shown["StatusText"]) or time.monotonic() > end:
             return shown["StatusText"]

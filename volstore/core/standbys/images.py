@@ -10,6 +10,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from volstore.core.standbys.rows import CheckedService, FullService, Inventory, Standby, inventory_of
+from volstore.protocol.phrases import IMAGES_UNREPORTED
 
 _MOST_REMEMBERED = 128
 
@@ -38,7 +39,7 @@ def why_outdated(service: FullService, row: Standby) -> str:
     if not service.replaced:
         return ""
     if (inventory := inventory_of(row)) is None:
-        return "it hasn't said whether it has the holder's updated images, as a unit of 0.4.0 never does"
+        return f"{IMAGES_UNREPORTED}, as a unit of 0.4.0 never does"
     for name, id in sorted(inventory.images.items()):
         if id in service.replaced and id != service.images.get(name):
             return f"it still has a version of the image {name} that the holder has replaced"

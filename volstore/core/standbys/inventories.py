@@ -12,8 +12,9 @@ from volstore.core.commands import DECLARATIONS, Command, Declaration, in_namesp
 from volstore.core.history.changes import REQUEST
 from volstore.core.quota import LEAST_REWRITTEN
 from volstore.core.rules import Refusal
-from volstore.core.standbys import images, mounts, queue, rows
+from volstore.core.standbys import images, leftovers, mounts, queue, rows
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.rows import Key, Volume
 from volstore.protocol.service_events import MOST_VOLUMES
 from volstore.protocol.volume_users import listed
@@ -46,6 +47,18 @@ class ReportFindings(Command, frozen=True, tag="report-findings"):
     findings: rows.Findings
 
 
+class ReportRemarks(Command, frozen=True, tag="report-remarks"):
+    """Replace a standby's inventory and findings as ReportFindings does, and its remarks too."""
+
+    namespace: str
+    volume_id: str
+    node_id: str
+    run_id: str
+    inventory: rows.Inventory
+    findings: rows.Findings
+    remarks: rows.Remarks
+
+
 def _size_refusal(found: rows.Inventory) -> Refusal | None:
     for name, items, most in (
         ("Used", found.used, MOST_IMAGES),
@@ -71,12 +84,24 @@ def _findings_refusal(found: rows.Findings) -> Refusal | None:
     return None
 
 
-def _with_findings(service: rows.FullService, row: rows.Standby, report: ReportFindings) -> rows.FullService:
+def _remarks_refusal(remarks: rows.Remarks) -> Refusal | None:
+    if len(remarks.disarmed) > MOST_LEFT_BEHIND:
+        return Refusal(400, f"validation: Disarmed may have {MOST_LEFT_BEHIND} entries")
+    if max(map(len, (remarks.scripts, remarks.finding, remarks.lies_in, *remarks.disarmed))) > LONGEST_ITEM:
+        return Refusal(400, f"validation: each text of the remarks may have {LONGEST_ITEM} characters")
+    return None
+
+
+def _with_findings(
+    state: State, service: rows.FullService, row: rows.Standby, report: ReportFindings | ReportRemarks
+) -> rows.FullService:
     checked, found = rows.checked_service(service), report.findings
     served = checked.served | ({row.node_id: found.command} if found.has_served and found.command else {})
     contents = checked.contents | {key: id for key, id in sorted(found.contents.items()) if key not in checked.contents}
     if row.node_id == service.last_holder and report.inventory.used:
         checked = replace(checked, places=report.inventory.mounts)
+        if state.has(levels.REMARKS):
+            checked = replace(rows.declared_service(checked), declared=(found.command, rows.remarks_of(row).scripts))
     if row.state == rows.HOLDING and found.has_served:
         checked = replace(checked, worked_after=service.failed_at)
     return replace(checked, served=_latest(served), contents=_latest(contents))
@@ -86,18 +111,24 @@ def _latest(entries: dict[str, str]) -> dict[str, str]:
     return dict(list(entries.items())[-_MOST_REMEMBERED:])
 
 
-def _report(state: State, report: ReportInventory | ReportFindings) -> Refusal | None:
+def _report(state: State, report: ReportInventory | ReportFindings | ReportRemarks) -> Refusal | None:
     if refusal := _size_refusal(report.inventory):
         return refusal
-    if isinstance(report, ReportFindings) and (refusal := _findings_refusal(report.findings)):
+    if not isinstance(report, ReportInventory) and (refusal := _findings_refusal(report.findings)):
+        return refusal
+    if isinstance(report, ReportRemarks) and (refusal := _remarks_refusal(report.remarks)):
         return refusal
     key = report.namespace, report.volume_id
     queue.settle(state, key)  # A queue from before level 10 has no row for its service yet, and this makes one.
     service, row = state.standbys.service(key), state.standbys.get(*key, report.node_id)
     if service is None or row is None or row.run_id != report.run_id:
         return None
-    if isinstance(report, ReportFindings):
-        row = replace(rows.CheckedStandby(**asdict(row)), findings=report.findings)
+    if isinstance(report, ReportRemarks):
+        service = leftovers.after_report(service, row, report.remarks, state.stamp)
+        row = replace(rows.RemarkingStandby(**asdict(row)), remarks=report.remarks)
+    if not isinstance(report, ReportInventory):
+        checked = row if isinstance(row, rows.CheckedStandby) else rows.CheckedStandby(**asdict(row))
+        row = replace(checked, findings=report.findings)
     full = row if isinstance(row, rows.FullStandby) else rows.FullStandby(**asdict(row))
     queue.put(state, replace(full, inventory=report.inventory))
     changed = images.after_report(rows.full_service(service), row.node_id, report.inventory)
@@ -107,8 +138,8 @@ def _report(state: State, report: ReportInventory | ReportFindings) -> Refusal |
     for other in state.standbys.of_volume(*key):
         if (inventory := rows.inventory_of(other)) is not None:
             changed = images.after_report(changed, other.node_id, inventory)
-    if isinstance(report, ReportFindings):
-        changed = _with_findings(changed, row, report)
+    if not isinstance(report, ReportInventory):
+        changed = _with_findings(state, changed, row, report)
     queue.put_service(state, changed)
     _prefer_equals(state, key)
     queue.settle(state, key)
@@ -140,6 +171,7 @@ dataclasses.replace(
     level=13,
     fall_back=lambda report: ReportInventory(*astuple(report)[:-1]),
 )
+dataclasses.replace(DECLARATIONS[ReportInventory], kind=ReportRemarks, level=14)
 
 
 def of_holder(state: State, key: Key) -> rows.Inventory:
@@ -160,16 +192,17 @@ def command_key(state: State, key: Key) -> str:
 
 
 def has_other_command(state: State, row: rows.Standby) -> bool:
-    """Whether the standby's command is known to differ from the holder's, without the owner having accepted that."""
-    holder = queue.holder_of(state, (row.namespace, row.volume_id))
-    own, held = rows.findings_of(row), rows.findings_of(holder or row)
-    return (
-        bool(own.command and held.command) and own.command != held.command and not (own.may_differ or held.may_differ)
-    )
+    """Whether the standby's command or scripts are known to differ from the holder's, without the owner having
+    accepted that. A run of 0.6.0 says nothing about its scripts."""
+    holder = queue.holder_of(state, (row.namespace, row.volume_id)) or row
+    own, held = rows.findings_of(row), rows.findings_of(holder)
+    digests = (own.command, held.command), (rows.remarks_of(row).scripts, rows.remarks_of(holder).scripts)
+    return any(all(pair) and pair[0] != pair[1] for pair in digests) and not (own.may_differ or held.may_differ)
 
 
 def is_untried(state: State, row: rows.Standby) -> bool:
-    """Whether the standby has yet to serve with its present command. Only a start shows a missing file or network."""
+    """Whether the standby has yet to serve with its present command, or hasn't served at its last start. Only a start
+    shows a missing file."""
     service, command = state.standbys.service((row.namespace, row.volume_id)), rows.findings_of(row).command
     return bool(command) and not (
         isinstance(service, rows.CheckedService) and service.served.get(row.node_id) == command

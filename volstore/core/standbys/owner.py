@@ -1,4 +1,4 @@
-"""The commands of a service's owner, who sets the service's state, or takes a volume from the service."""
+"""The commands of a service's owner, who sets its state, takes a volume from it, or accepts where its data lies."""
 
 from __future__ import annotations
 
@@ -11,8 +11,15 @@ from volstore.core.history.changes import REQUEST, SERVICE_STATE, SERVICE_STOPPE
 from volstore.core.lifecycle.guards import revert_words
 from volstore.core.quota import volume_cost
 from volstore.core.rules import Refusal, quoted, short
-from volstore.core.standbys import queue
-from volstore.core.standbys.rows import FullService, full_service, inventory_of
+from volstore.core.standbys import leftovers, queue
+from volstore.core.standbys.rows import (
+    FullService,
+    Remarks,
+    findings_of,
+    full_service,
+    inventory_of,
+    remarks_of,
+)
 from volstore.core.standbys.states import service_command, starts_by_itself
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
@@ -37,7 +44,17 @@ class ForgetServiceVolume(Command, frozen=True, tag="forget-service-volume"):
     id: str
 
 
-def _service_of(state: State, command: SetServiceState | ForgetServiceVolume) -> FullService | Refusal:
+class AcceptServiceData(Command, frozen=True, tag="accept-service-data"):
+    """Accept what health now says about the place of the data of the service that uses the volume `id`."""
+
+    namespace: str
+    id: str
+
+
+_OwnersCommand = SetServiceState | ForgetServiceVolume | AcceptServiceData
+
+
+def _service_of(state: State, command: _OwnersCommand) -> FullService | Refusal:
     key = state.standbys.queue_of((command.namespace, command.id))
     if (service := state.standbys.service(key)) is not None:
         return full_service(service)
@@ -132,13 +149,30 @@ def _forget(state: State, command: ForgetServiceVolume) -> Refusal | None:
     return None
 
 
+def _accept(state: State, command: AcceptServiceData) -> Refusal | None:
+    service = _service_of(state, command)
+    if isinstance(service, Refusal):
+        return service
+    holder = queue.holder_of(state, service.key)
+    present = remarks_of(holder) if holder is not None else Remarks()
+    if holder is not None and findings_of(holder).misplaced and not present.finding:
+        return Refusal(
+            409,
+            f"volstore run on node {holder.node_id} is too old to take an acceptance: upgrade volstore there, save the "
+            "misplaced data, and restart the node agent and the service's unit",
+        )
+    queue.put_service(state, leftovers.after_acceptance(service, present))
+    queue.settle(state, service.key)
+    return None
+
+
 def may_manage(rights: Rights, namespace: str) -> bool:
     """A state releases claims as a move does, and suspends failover as the volume's setting does. So it needs the
     rights for both."""
     return may_mount(rights, namespace) and rights.acl.allows(WRITE_VOLUME, namespace)
 
 
-def _cost(state: State, command: SetServiceState | ForgetServiceVolume, most: int) -> int:
+def _cost(state: State, command: _OwnersCommand, most: int) -> int:
     volumes = queue.volumes_of(state, state.standbys.queue_of((command.namespace, command.id)))
     return sum(volume_cost(state, volume.namespace, volume.id) for volume in volumes)
 
@@ -156,6 +190,15 @@ Declaration(
     ForgetServiceVolume,
     apply=_forget,
     level=12,
+    may=lambda state, rights, command: may_manage(rights, command.namespace),
+    cause=REQUEST,
+    cost=_cost,
+    names=lambda command: [in_namespace(command.namespace, command.id)],
+)
+Declaration(
+    AcceptServiceData,
+    apply=_accept,
+    level=14,
     may=lambda state, rights, command: may_manage(rights, command.namespace),
     cause=REQUEST,
     cost=_cost,

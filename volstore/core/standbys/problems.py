@@ -23,8 +23,10 @@ from volstore.core.standbys.rows import (
     Service,
     Sickness,
     Standby,
+    declared_service,
     findings_of,
     inventory_of,
+    remarks_of,
     standing_of,
 )
 from volstore.core.standbys.services import KEEPS_FAILING, recent_failures
@@ -34,6 +36,7 @@ from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import fence_advice, node_name, power_off_advice
 from volstore.protocol.service_states import MAINTENANCE, RUNNING
 from volstore.protocol.volume_users import listed
+from volstore.protocol.work import EMPTY
 
 SERVICE_DOWN = declare("service-down", PROBLEM, "A service should run, and doesn't work.", IN_TEXT)
 SERVICE_FAILING = declare("service-failing", PROBLEM, "A service fails repeatedly.", IN_TEXT)
@@ -50,10 +53,37 @@ NO_FAILOVER = declare(
     "Then run `volstore volume failover {volume} automatic`.",
 )
 STANDBY_DIFFERS = declare(
-    "standby-differs", PROBLEM, "A standby lacks the holder's command, images or address.", IN_TEXT
+    "standby-differs",
+    PROBLEM,
+    "A standby lacks the holder's command, scripts, images or address, or couldn't start.",
+    IN_TEXT,
 )
-UNTRIED_STANDBY = declare("untried-standby", NOTICE, "A standby hasn't yet served with its command.", IN_TEXT)
+UNTRIED_STANDBY = declare(
+    "untried-standby", NOTICE, "A standby hasn't served at its last start, or has had none.", IN_TEXT
+)
 DATA_MISPLACED = declare("data-misplaced", PROBLEM, "A service's data isn't on its volume.", IN_TEXT)
+VOLUME_EMPTY = declare(
+    "volume-empty",
+    PROBLEM,
+    "A service's containers run, and have written nothing to its volumes.",
+    "If the containers keep their data elsewhere, save that data, and mend their mounts. "
+    "If the volumes are rightly empty, run `volstore service accept {volume}`.",
+)
+DATA_STRANDED = declare(
+    "data-stranded",
+    PROBLEM,
+    "A service's earlier container has left misplaced data on a host.",
+    "Prune no volumes there until you have saved what you need. The engine's command volume inspect shows the folder. "
+    "Then run `volstore service accept {volume}`.",
+)
+CONTAINER_DISARMED = declare(
+    "container-disarmed",
+    NOTICE,
+    "A container that writes a service's volume is no longer started by its engine.",
+    "Let the service's Compose file or --on-start start that container, so that it moves with the service. "
+    "Or let it mount the volume read-only. This notice ends after a week.",
+)
+_DISARMED_NANOSECONDS = 7 * 86400 * 10**9
 LEFT_BEHIND = declare(
     "left-behind",
     NOTICE,
@@ -145,6 +175,7 @@ def of_service(state: State, key: Key, now: int) -> Iterator[Problem]:
     service = state.standbys.service(state.standbys.queue_of(key))
     if service is None:
         return
+    yield from _of_leftovers(state, key, service, now)
     if isinstance(service, FullService) and service.desired != RUNNING:
         yield from _of_maintenance(state, key, service, now) if service.desired == MAINTENANCE else ()
         return
@@ -180,7 +211,7 @@ def of_service(state: State, key: Key, now: int) -> Iterator[Problem]:
         text = f"{name} runs nowhere: start volstore run on its hosts, or, if it shall stay off: {stop}"
         yield Problem(SERVICE_DOWN, text, "", "", *key)
     if holder is not None:
-        yield from _of_containers(state, key, holder, fails=fails)
+        yield from _of_containers(state, key, service, holder, fails=fails)
         yield from _of_standbys(state, key, holder, rows, automatic=automatic)
 
 
@@ -203,14 +234,34 @@ def _of_maintenance(state: State, key: Key, service: FullService, now: int) -> I
         yield Problem(IN_MAINTENANCE, f"{text}, so it is neither restarted nor moved", node_id, "", *key)
 
 
-def _of_containers(state: State, key: Key, holder: Standby, *, fails: bool) -> Iterator[Problem]:
+def _of_leftovers(state: State, key: Key, service: Service, now: int) -> Iterator[Problem]:
+    name, known = f"the service on volume {label(key)}", declared_service(service)
+    # While the container runs, `data-misplaced` names the volume. That problem isn't shown during a maintenance.
+    holder = queue.holder_of(state, service.key) if known.desired == RUNNING else None
+    in_use = holder and (holder.node_id, remarks_of(holder).lies_in)
+    if stranded := [each for each in known.stranded if (each.node_id, each.name) != in_use]:
+        places = ", and ".join(f"in the {each.name} on node {node_name(state, each.node_id)}" for each in stranded)
+        yield Problem(DATA_STRANDED, f"{name} has left data behind: it lies {places}", stranded[0].node_id, "", *key)
+    if disarmed := [each for each in known.disarmed if abs(now - each.since) < _DISARMED_NANOSECONDS]:
+        names = listed([f"{each.name} on node {node_name(state, each.node_id)}" for each in disarmed])
+        text = f"{name} has taken the restart policy from each of these containers, which could write its data: {names}"
+        yield Problem(CONTAINER_DISARMED, text, disarmed[0].node_id, "", *key)
+
+
+def _of_containers(state: State, key: Key, service: Service, holder: Standby, *, fails: bool) -> Iterator[Problem]:
     name, host = f"the service on volume {label(key)}", node_name(state, holder.node_id)
     found = inventory_of(holder) or Inventory()
     if found.crashing and not fails:
         text = f"{name} is failing on node {host}: {found.crashing}; see that container's log there"
         yield Problem(SERVICE_FAILING, text, holder.node_id, "", *key)
     if misplaced := findings_of(holder).misplaced:
-        yield Problem(DATA_MISPLACED, f"{name} has data on node {host} alone: {misplaced}", holder.node_id, "", *key)
+        text = f"{name} has data on node {host} alone: {misplaced}"
+        if remarks_of(holder).finding:
+            text += f". If the service needs none of that data after a move, run {service_command('accept', key)}"
+        yield Problem(DATA_MISPLACED, text, holder.node_id, "", *key)
+    elif remarks_of(holder).is_empty and EMPTY not in declared_service(service).accepted:
+        text = f"{name} has no file on its volumes, although its containers run on node {host}"
+        yield Problem(VOLUME_EMPTY, text, holder.node_id, "", *key)
     if found.left_behind:
         text = f"{name} can write to {listed(found.left_behind)}, which would stay behind on node {host}"
         yield Problem(LEFT_BEHIND, text, holder.node_id, "", *key)
@@ -236,12 +287,17 @@ def _of_standbys(state: State, key: Key, holder: Standby, rows: list[Standby], *
             yield Problem(STANDBY_UNFIT, f"{name} can't move to node {host}: {obstacle}", row.node_id, "", *key)
         elif not obstacle and (why := inventories.difference(state, row) or queue.why_held_back(state, row)):
             text = f"the standby on node {host} isn't ready for {name}: {why}"
+            if queue.why_held_back(state, row):
+                text += (
+                    ". To go back to the earlier version instead, name it on each host, and run "
+                    f"{service_command('stop', key)} and {service_command('start', key)}"
+                )
             yield Problem(STANDBY_DIFFERS, text, row.node_id, "", *key)
         elif not obstacle and inventories.is_untried(state, row):
             where = {} if key[0] == DEFAULT_NAMESPACE else {"namespace": key[0]}
             text = (
-                f"node {host} hasn't yet run {name} with its present command, and may lack a file or a network; "
-                f"try it with {command_line('service move', key[1], host, **where)}"
+                f"node {host} hasn't yet run {name} with its present command, or its last start has failed, so it may "
+                f"lack a file; try it with {command_line('service move', key[1], host, **where)}"
             )
             yield Problem(UNTRIED_STANDBY, text, row.node_id, "", *key)
 

@@ -27,12 +27,14 @@ from volstore.core.standbys.rows import (
     HOLDING,
     WAITING,
     CheckedService,
+    DeclaredService,
     FullService,
     Service,
     Standby,
     checked_service,
     findings_of,
     full_service,
+    remarks_of,
     standing_of,
 )
 from volstore.core.state import State
@@ -171,10 +173,12 @@ def loss_refusal(state: State, key: Key) -> Refusal | None:
     """Refuse to move a service whose container would be deleted with data that isn't on the volumes."""
     if (holder := holder_of(state, key)) is None or not (found := findings_of(holder)).would_delete:
         return None
+    accept = states.service_command("accept", key)
     return Refusal(
         409,
         f"moving the service on volume {key[1]} would delete data: {found.misplaced}. "
-        f"{states.service_command('stop', key)} stops the service anyway",
+        f"{states.service_command('stop', key)} stops the service anyway"
+        + (f", and {accept} says that the service needs none of that data" if remarks_of(holder).finding else ""),
     )
 
 
@@ -352,6 +356,8 @@ def _settle_service(state: State, key: Key) -> None:
         return
     service = old or Service(namespace=key[0], volume_id=key[1], since=state.stamp)
     holder = next((row.node_id for row in rows if row.state == HOLDING), "")
+    if state.has(levels.STARTS_MUST_SUCCEED) and not (service.has_holder and service.last_holder == holder):
+        service = _before_start(service, state.standbys.get(*key, holder))
     since = service.since if service.has_holder == bool(holder) else state.stamp
     service = replace(service, last_holder=holder or service.last_holder, has_holder=bool(holder), since=since)
     if not any(row.node_id == service.blocked_on and row.state != WAITING for row in rows):
@@ -371,10 +377,18 @@ def _settle_service(state: State, key: Key) -> None:
         state.standbys.remove_service(key)
 
 
+def _before_start(service: Service, holder: Standby | None) -> Service:
+    """Forget that a new holder has served, until it says so again. A start that fails never says so."""
+    if holder is None or findings_of(holder).has_served or not isinstance(service, CheckedService):
+        return service
+    return replace(service, served={id: command for id, command in service.served.items() if id != holder.node_id})
+
+
 def _is_remembered(state: State, service: FullService) -> bool:
     """Whether the row says something that must still hold when the service's hosts come back."""
     has_others = bool(service.others) and state.has(levels.SERVICES_KEEP_VOLUMES)
-    return has_others or service.desired != RUNNING or bool(service.forgotten or service.replaced)
+    has_remarks = isinstance(service, DeclaredService) and bool(service.accepted or service.stranded)
+    return has_others or has_remarks or service.desired != RUNNING or bool(service.forgotten or service.replaced)
 
 
 def is_present(state: State, service: Service) -> bool:

@@ -111,6 +111,27 @@ def findings_of(row: Standby) -> Findings:
     return row.findings if isinstance(row, CheckedStandby) else Findings()
 
 
+class Remarks(Frozen, frozen=True, kw_only=True):
+    """The part of an inventory that needs level 14. protocol/work.py explains the fields."""
+
+    scripts: str = ""
+    finding: str = ""
+    lies_in: str = ""
+    is_empty: bool = False
+    is_settled: bool = False
+    disarmed: tuple[str, ...] = ()
+
+
+class RemarkingStandby(CheckedStandby, frozen=True, kw_only=True):
+    """The form of a standby that has reported its remarks, from level 14 on."""
+
+    remarks: Remarks = Remarks()
+
+
+def remarks_of(row: Standby) -> Remarks:
+    return row.remarks if isinstance(row, RemarkingStandby) else Remarks()
+
+
 class Sickness(Frozen, frozen=True, kw_only=True):
     """Says that a service's volume doesn't work on the node that has it."""
 
@@ -193,6 +214,31 @@ class CheckedService(FullService, frozen=True, kw_only=True):
     """The `mounts` that a holder has reported last."""
     worked_after: int = 0
     """The `failed_at` of the last failure after which the service has worked again."""
+
+
+class Leftover(Frozen, frozen=True, kw_only=True):
+    """An engine's volume or container on a node, which a run has first reported at the date `since`."""
+
+    node_id: str
+    name: str
+    since: int
+
+
+class DeclaredService(CheckedService, frozen=True, kw_only=True):
+    """The form of a service that needs the fields of level 14."""
+
+    declared: tuple[str, ...] = ()
+    """The digests of the command and of its scripts, with which a holder has got the `places`."""
+    accepted: tuple[str, ...] = ()
+    """The findings about the place of the data that the owner has accepted."""
+    stranded: tuple[Leftover, ...] = ()
+    """The engines' volumes in which a holder has found misplaced data."""
+    disarmed: tuple[Leftover, ...] = ()
+    """The containers beside the service that have lost their restart policies."""
+
+
+def declared_service(service: Service) -> DeclaredService:
+    return service if isinstance(service, DeclaredService) else DeclaredService(**asdict(service))
 
 
 def checked_service(service: Service) -> CheckedService:

@@ -9,8 +9,10 @@ from volstore.core.standbys.rows import (
     STANDBY,
     CheckedService,
     CheckedStandby,
+    DeclaredService,
     FullService,
     FullStandby,
+    RemarkingStandby,
     ReportedStandby,
     Service,
     Standby,
@@ -28,12 +30,12 @@ class Standbys:
     __slots__ = ("_by_node", "_by_volume", "_queue_of", "_stuck", "_updated", "rows", "services")
 
     def __init__(self, tombstones: Tombstones, note: Note) -> None:
-        decode = grown(Standby, ReportedStandby, FullStandby, CheckedStandby)
+        decode = grown(Standby, ReportedStandby, FullStandby, CheckedStandby, RemarkingStandby)
         self.rows = Rows(STANDBY, "standbys", Standby, lambda row: row.id, tombstones, note, decode)
         self._by_volume: dict[Key, dict[str, Standby]] = {}
         self._by_node: dict[str, dict[Key, Standby]] = {}
         self.services: Table[Key, Service] = Table(
-            "services", Service, lambda row: row.key, grown(Service, FullService, CheckedService)
+            "services", Service, lambda row: row.key, grown(Service, FullService, CheckedService, DeclaredService)
         )
         self._queue_of: dict[Key, Key] = {}
         """Maps each further volume of a service to the service's first volume."""

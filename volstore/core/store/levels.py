@@ -197,6 +197,10 @@ FURTHER_VOLUMES_STAY = 13
 """A host that has taken a service's replicated volumes over stays their owner until it has claimed them all."""
 RETURNING_COPIES_YIELD = 13
 """A copy that has kept running goes on alone before it meets a copy that has started anew, so it is the source."""
+REMARKS = 14
+"""A standby's findings have remarks, and a service remembers what its last holder's owner had declared."""
+STARTS_MUST_SUCCEED = 14
+"""A host counts as tried only while its last start of the service has succeeded."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,6 +30,10 @@ _PR_SET_PDEATHSIG, _PR_SET_CHILD_SUBREAPER = 1, 36
 _LONGEST_OUTPUT = 4 << 20
 
 
+class ExitError(OSError):
+    """A program has exited with an error. Unlike a time-out, that is an answer."""
+
+
 class Account(NamedTuple):
     """The user and the groups as which a command runs. `variables` has the user's HOME, USER and LOGNAME."""
 
@@ -200,7 +204,8 @@ class Children:
                 child.kill()
             text = text_in(output)
         if child.status != 0:
-            raise OSError(f"{' '.join(command)} {ending_of(child.status, seconds)}: {text.strip()}")
+            kind = ExitError if (child.status or 0) > 0 else OSError
+            raise kind(f"{' '.join(command)} {ending_of(child.status, seconds)}: {text.strip()}")
         return text
 
     def adopt_orphans(self) -> None:

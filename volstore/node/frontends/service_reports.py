@@ -76,6 +76,8 @@ class ServiceReports:
         body = {"Namespace": key[0], "VolumeID": key[1], "RunID": run_id, **msgspec.to_builtins(inventory)}
         if inventory.findings is None:
             del body["Findings"]  # Servers of 0.5.0 would refuse the field.
+        if inventory.remarks is None:
+            del body["Remarks"]  # So would servers of 0.6.0.
         try:
             await self._registry.done("PUT", f"{self._node}/inventory", body)
         except Refused as error:

@@ -44,7 +44,7 @@ from volstore.node.work import RegistryUnavailable
 from volstore.protocol.phrases import NOT_ANSWERED
 from volstore.protocol.refusals import NO_VOLUME, NODE_UNREPORTED, UNKNOWN_FIELD
 from volstore.protocol.service_events import AILING, ENDED, FAILED, STUCK
-from volstore.protocol.work import Service, Standby, Work
+from volstore.protocol.work import EMPTY, Service, Standby, Work
 
 LOOK_SECONDS = 1.0
 """How often to check that a row's process is still alive, while that process isn't connected to the node agent."""
@@ -120,8 +120,12 @@ class LocalStandbys:
         is_told = service is not None and service.inventory == as_taken(run.inventory, service)
         is_compared = is_told and service is not None and bool(found.command or not service.command_key)
         differs = service.command_differs if service is not None and is_compared else None
-        verdict = {"IsChecked": found.is_checked, "Misplaced": found.misplaced, "CommandDiffers": differs}
-        verdict["WouldDelete"] = found.would_delete
+        verdict: dict[str, object] = {"IsChecked": found.is_checked, "Misplaced": found.misplaced}
+        verdict["CommandDiffers"] = differs
+        verdict |= {"WouldDelete": found.would_delete, "LeftBehind": run.inventory.left_behind}
+        if (remarks := run.inventory.remarks) is not None:
+            is_accepted = service is not None and EMPTY in service.accepted
+            verdict |= {"IsSettled": remarks.is_settled, "IsEmpty": remarks.is_empty and not is_accepted}
         is_due = run.has_turn or run.due_since < math.inf
         return verdict | {"IsDue": is_due, "IsUnfit": bool(run.standing.obstacle) and not is_due}
 

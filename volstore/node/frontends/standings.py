@@ -63,18 +63,22 @@ def inventory_in(fields: dict[str, Any]) -> Inventory | None:
     if findings := dict(given.pop("Findings", {})):
         findings["Misplaced"] = _line(findings.get("Misplaced", ""), LONGEST_FINDING)
         findings["Contents"] = _cut(findings.get("Contents", {}))
+    remarks = {name: _cut(value) for name, value in given.pop("Remarks", {}).items()}
     cut = {name: _cut(value) for name, value in given.items()}
-    return msgspec.convert(cut | {"Findings": findings or None}, Inventory)
+    return msgspec.convert(cut | {"Findings": findings or None, "Remarks": remarks or None}, Inventory)
 
 
 def as_taken(inventory: Inventory | None, service: Service | None) -> Inventory | None:
-    """Leave out the findings unless the servers take them."""
-    if inventory is None or (service is not None and service.takes_findings):
+    """Leave out the findings and the remarks unless the servers take them."""
+    if inventory is None or (service is not None and service.takes_remarks):
         return inventory
-    return replace(inventory, findings=None)
+    takes_findings = service is not None and service.takes_findings
+    return replace(inventory, findings=inventory.findings if takes_findings else None, remarks=None)
 
 
 def _cut(value: object) -> object:
+    if isinstance(value, bool):
+        return value
     if isinstance(value, dict):
         return {_line(name): _line(id) for name, id in list(value.items())[:MOST_IMAGES]}
     return list(map(_line, value[:MOST_LEFT_BEHIND])) if isinstance(value, list) else _line(value)

@@ -207,6 +207,7 @@ class ServiceTurns:
         if service is not None:
             details |= {"State": service.state, "Images": service.images, "Mounted": service.mounted}
             details |= {"Contents": service.contents, "Key": service.command_key, "Places": service.places}
+            details |= {"Declared": service.declared, "Accepted": service.accepted}
         if why == NOT_ANSWERED:
             run.kept_since = min(run.kept_since, now)
             return Update("waits", why) if now - run.kept_since >= 1 else None
