@@ -240,7 +240,6 @@ FORGET = http.Write(
 ACCEPT = http.Write(
     route="PUT /v1/volume/csi/{id}/accept",
     name="acceptServiceData",
-    before_body=lambda call, state, rights: may_manage(rights, call.query.namespace),
     denial=_DENIAL,
     summary="Accept what health now says about the place of a service's data",
     parameters=(http.NAMESPACE,),

@@ -109,7 +109,7 @@ ADMITTED = [
     (REGISTERS, "expandVolume restoreVolumeBackup moveVolumeByCopy revertVolume createSnapshot"),
     (WRITES, "setVolumeFailover setVolumeFacts putSnapshotSchedule"),
     (CLAIMS, "moveVolume"),
-    ({"manager"}, "setServiceState acceptServiceData"),
+    ({"manager"}, "setServiceState"),
     (REGISTERS, "registerVolumes putVolumes parseVolumeFile restoreVolume"),
     ({"read-job"}, "listAllocations readAllocation"),
     # The right in any namespace is enough to learn that an ID is unknown.
