@@ -10,8 +10,8 @@ from volstore.cli import services
 from volstore.cli.nodes import fences
 from volstore.client import Client, Connection
 from volstore.core.failover.commands import SetFailover
-from volstore.core.standbys.inventories import ReportFindings
-from volstore.core.standbys.rows import Findings, Inventory
+from volstore.core.standbys.inventories import ReportFindings, ReportRemarks
+from volstore.core.standbys.rows import Findings, Inventory, Remarks
 
 
 @pytest.fixture
@@ -75,6 +75,33 @@ async def test_a_stop_asks_a_person_before_it_may_delete_data(
     monkeypatch.setattr("click.confirm", lambda question, err: answer and misplaced in question)
     await cli("service", "stop", "--detach", "v", "--address", url)
     assert json.loads((await cli("service", "status", "--json", "v", "--address", url)).stdout)["DesiredState"] == state
+
+
+async def with_remarks(registries, inventory, findings, **remarks):
+    machine = with_inventories("ab")
+    machine.done(ReportRemarks(*KEY, "a", "run", inventory, findings, Remarks(**remarks)))
+    registry, url = await registries()
+    registry._machine.load(list(machine.state.capture().chunks()))()
+    return url
+
+
+async def test_a_move_says_what_stays_behind_and_that_the_volumes_are_empty(cli, registries):
+    inventory = Inventory(left_behind=("the folder /etc/app/postgres",))
+    url = await with_remarks(registries, inventory, Findings(), is_empty=True)
+    result = await cli("service", "move", "--detach", "v", "b", "--address", url)
+    assert (result.code, "/etc/app/postgres" in result.stderr, "has no file" in result.stderr) == (0, True, True)
+
+
+async def test_an_acceptance_says_what_it_has_accepted(cli, registries):
+    url = await with_remarks(registries, Inventory(), Findings(), is_empty=True)
+    said = [(await cli("service", "accept", "v", "--address", url)).stdout for _ in range(2)]
+    assert ("Accepted: the service on volume v has no file" in said[0], "has no problem" in said[1]) == (True, True)
+
+
+async def test_an_acceptance_says_that_the_holder_has_not_followed(cli, registries, monkeypatch):
+    monkeypatch.setattr(services, "_ACCEPT_SECONDS", 0)
+    url = await with_remarks(registries, Inventory(), Findings(misplaced="beside"), finding="unnamed /cache")
+    assert "has yet to confirm" in (await cli("service", "accept", "v", "--address", url)).stderr
 
 
 async def test_the_client_sets_the_state(url):

@@ -114,6 +114,15 @@ def test_empty_volumes_are_a_problem_that_refuses_nothing_and_can_be_accepted_on
     assert health(machine) == {}
 
 
+def test_only_what_health_shows_is_accepted():
+    machine = with_inventories("ab")
+    remarks(machine, "a", MISPLACED, finding="unnamed /pg", is_empty=True)
+    for desired, accepted in (("maintenance", ()), ("running", ("unnamed /pg",))):
+        machine.done(SetServiceState(*KEY, desired))
+        machine.done(AcceptServiceData(*KEY))
+        assert service(machine).accepted == accepted
+
+
 def test_a_container_without_its_restart_policy_is_a_notice_for_a_week():
     machine = with_inventories("ab")
     remarks(machine, "b", disarmed=("dump",))

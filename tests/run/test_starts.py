@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.run.model_docker import BY_PATH
+from tests.run.model_docker import BY_NAME, BY_PATH
 from tests.run.test_inventory import inventory
 from volstore.run import clients, names
 
@@ -87,6 +87,13 @@ def test_only_a_container_that_can_not_run_is_passed_over_and_the_others_are_dis
     host.start()
     assert host.starts == starts
     assert sound.policy == "no" or not starts
+
+
+def test_a_writer_that_the_kernel_shows_is_no_wreck_although_the_engine_does_not_know_it(host):
+    host.docker.run("of another engine", BY_NAME).refuses = {"container"}
+    host.docker._listed = lambda options: []
+    host.start(RUN)
+    assert host.starts == 0
 
 
 @pytest.mark.parametrize(("mounts", "words"), [([], "another running container has the name db.1"), ([BY_PATH], "")])

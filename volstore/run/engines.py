@@ -78,7 +78,7 @@ class Engines:
         except ExitError:
             if middle := len(some) // 2:
                 return [*await self._inspect(engine, some[:middle]), *await self._inspect(engine, some[middle:])]
-            if some[0] in await self.listed(engine):
+            if any(each.container == some[0] for each in containers.every()) or some[0] in await self.listed(engine):
                 raise
             if some[0] not in self._news.wrecks and some[0] in await self.listed(engine, "--all"):
                 self._news.wrecks.add(some[0])

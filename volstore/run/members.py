@@ -96,7 +96,7 @@ class Members:
         news = self._news
         has_come = max(each.created, each.started) >= self._began and not self.are_complete
         if news.project is not None and news.parts:
-            return each.part in news.parts
+            return each.part in news.parts or (each.container in self.own and each.is_alive)
         if each.container in self.own or each.part in self._parts:
             return True
         if news.project is not None:

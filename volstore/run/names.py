@@ -37,7 +37,7 @@ def is_dispensable(each: Facts, command: Sequence[str], *, may_be_misplaced: boo
     """Return whether a stopped container is that of an earlier turn, and has no data inside. With other options than
     the command's, it may have had the slip that the owner has mended since. A container that has ended at once is no
     loss, and a service that keeps failing would leave thousands of those."""
-    was_brief = each.status == "created" or 0 <= each.finished - each.created < FILLING_SECONDS
+    was_brief = each.started <= 0 or 0 <= each.finished - each.created < FILLING_SECONDS
     return each.labels.get(OPTIONS_LABEL) == options_digest(command) and (was_brief or not may_be_misplaced)
 
 

@@ -82,8 +82,9 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
         if "docker" in (engines := engines_in(text_of(service))) and _is_docker_unrecognized():
             complain(
                 "Warning: Docker answers, but volstore doesn't recognize its daemon, because /run/docker.pid doesn't "
-                "name it, as with Ubuntu's snap. So volstore can neither compare images nor keep Docker from starting "
-                "an earlier container beside the service. Install Docker from the package docker.io or docker-ce"
+                "name it, as with Ubuntu's snap. So volstore can't compare images, free a container's name, or keep "
+                "Docker from starting an earlier container beside the service. Install Docker from the package "
+                "docker.io or docker-ce"
             )
         if why := pull_missing(service):
             complain(f"Warning: this host may lack images of the service, because {why}")

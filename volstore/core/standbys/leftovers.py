@@ -41,7 +41,8 @@ def _each_once(*some: Leftover) -> tuple[Leftover, ...]:
 
 
 def after_acceptance(service: Service, present: Remarks) -> Service:
-    """Return the service's row once the owner has accepted the holder's `present` remarks, and all leftovers."""
-    known = declared_service(service)
-    accepted = filter(None, dict.fromkeys((*known.accepted, present.finding, EMPTY if present.is_empty else "")))
+    """Return the service's row once the owner has accepted the holder's `present` remarks, and all leftovers. Health
+    names empty volumes only if there is no other finding, so only then are they accepted."""
+    known, shown = declared_service(service), present.finding or (EMPTY if present.is_empty else "")
+    accepted = filter(None, dict.fromkeys((*known.accepted, shown)))
     return replace(known, accepted=tuple(accepted)[-_MOST_ACCEPTED:], stranded=(), disarmed=())

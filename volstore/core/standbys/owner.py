@@ -24,7 +24,7 @@ from volstore.core.standbys.states import service_command, starts_by_itself
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
 from volstore.protocol.service_events import MOST_VOLUMES
-from volstore.protocol.service_states import ALL, MAINTENANCE, STOPPED
+from volstore.protocol.service_states import ALL, MAINTENANCE, RUNNING, STOPPED
 
 NO_SERVICE = "service not found: no service has the volume {}; volstore service list shows the services"
 
@@ -153,7 +153,8 @@ def _accept(state: State, command: AcceptServiceData) -> Refusal | None:
     service = _service_of(state, command)
     if isinstance(service, Refusal):
         return service
-    holder = queue.holder_of(state, service.key)
+    # Health says nothing about the containers of a service that is in maintenance.
+    holder = queue.holder_of(state, service.key) if service.desired == RUNNING else None
     present = remarks_of(holder) if holder is not None else Remarks()
     if holder is not None and findings_of(holder).misplaced and not present.finding:
         return Refusal(
