@@ -4,8 +4,9 @@
 
 One server with its log, its disk, its HTTP and access control, in one process. The connections are its own, but no
 sockets are behind them: each sends the next request when it gets an answer. The loop's own work counts too (ticks,
-turns while a sync is under way), the more the fewer clients there are. The server's timers add more on a busy machine,
-so a kind with a budget is counted in three rounds, of which the lowest is shown. Needs Debian's package valgrind.
+turns while a sync is under way), the more the fewer clients there are. The server's periodic duties are stopped. The
+log's timers still add a little on a busy machine, so a kind with a budget is counted in three rounds, of which the
+lowest is shown. Needs Debian's package valgrind.
 
 The exit code is 1 if a request takes more instructions than its budget.
 """
@@ -44,12 +45,12 @@ from volstore.server.sample import sample_nodes
 from volstore.server.server import RunningServer
 
 BUDGETS = {
-    "read": 340_000,
-    "read, client token": 350_000,
-    "register": 1_115_000,
-    "register, client token": 1_195_000,
+    "read": 333_000,
+    "read, client token": 345_000,
+    "register": 1_097_000,
+    "register, client token": 1_185_000,
 }
-"""The most instructions for one request, with 32 clients and Debian 12's Python on x86-64. Each budget is about 5%
+"""The most instructions for one request, with 32 clients and Debian 12's Python on x86-64. Each budget is about 4%
 above the measured count. Lower a budget when a change saves work."""
 _CLIENTS = 32
 _ROUNDS, _EACH = 3, 256
@@ -152,6 +153,9 @@ def _counted(name: str, count: int) -> Iterator[None]:
 
 async def _started(agent: RunningServer) -> RunningServer:
     await agent.start()
+    # Duties that run by the clock would add the more instructions the longer a busy machine takes.
+    for duties in (agent._in_background, agent.http._in_background, agent._timekeeper):
+        await duties.stop()
     agent.http.use(replace(agent.http._settings, deadline=_PATIENCE, head_deadline=_PATIENCE, idle_timeout=_PATIENCE))
     await agent.barrier(stale=False, deadline=asyncio.get_running_loop().time() + _PATIENCE)
     return agent
