@@ -12,6 +12,7 @@ from volstore.linux.engines.containers import DOCKER, PODMAN, Container, Place
 from volstore.run import compose
 from volstore.run.containers import ServiceContainers
 from volstore.run.engines import Engines
+from volstore.run.facts import Facts
 from volstore.run.service import News
 
 PATHS = {"cache": "", "db": "/srv/db", "logs": "/srv/logs"}
@@ -171,3 +172,24 @@ async def test_a_container_has_the_declared_volumes_of_its_image_and_may_lack_al
     (facts,) = await engines_of("mydb", answer).inspect([Container(DOCKER, shown["Id"])])
     assert (facts.declared, facts.arguments, facts.policy) == (["/data"], ["serve"], "")
     assert (facts.is_one_off, facts.is_unhealthy, facts.writes_path(PATHS)) == (False, False, False)
+
+
+async def test_podman_cleans_up_only_the_turns_ended_containers_that_it_would_not_start_again():
+    states = {"ended": ("stopped", "no"), "running": ("running", ""), "policy": ("stopped", "always")}
+    states |= {"foreign": ("stopped", "")}
+    shown, cleaned = {id_of(name): state for name, state in states.items()}, []
+
+    async def inspect(some):
+        unknown = dict.fromkeys(Facts._fields)
+        return [Facts(**unknown | {"container": c, "status": shown[c.id][0], "policy": shown[c.id][1]}) for c in some]
+
+    async def ask(engine, *words):
+        cleaned.extend(words[2:] if words[:2] == ("container", "cleanup") else ())
+        return "\n".join(shown)
+
+    engines = engines_of("podman run pg", None)
+    engines.inspect, engines.ask = inspect, ask
+    await engines.clean_up([Container(DOCKER, id_of("ended"))])
+    assert cleaned == []
+    await engines.clean_up([Container(PODMAN, id_of(name)) for name in ("ended", "running", "policy", "removed")])
+    assert cleaned == [id_of("ended")]

@@ -89,6 +89,15 @@ class Engines:
         except (ValueError, LookupError, TypeError) as error:
             raise OSError(f"the output of {engine} inspect can't be read: {error!r}") from None
 
+    async def clean_up(self, some: Collection[Container]) -> None:
+        """Let podman release the volumes and ports of those containers that have ended. podman has no daemon, and does
+        that in a process of the command, which may have been killed with the command. A container with a restart policy
+        is left out, because podman would start it again."""
+        if any(each.engine == PODMAN for each in some):
+            found = await self.inspect([each for each in await self.listed(PODMAN, "--all") if each in some])
+            if ended := [each.container.id for each in found if not each.is_alive and each.policy in ("", "no")]:
+                await self.ask(PODMAN, "container", "cleanup", *ended)
+
     async def has_ended_well(self, container: Container, since: float) -> bool:
         """Return whether each of a container's ends since a date is known to have had the exit code 0. After a restart,
         only Docker's recent events still have that code."""
