@@ -399,14 +399,15 @@ class LocalMember:
             reason = "the last write was incomplete, as after a loss of power"
             self.log.warning("journal_tail_cut", bytes=self.journal.recovered_bytes_cut, reason=reason)
         self.store = booted.store
-        self.intake = Intake(self, self.state, lambda: self.applier.index, self.random.randbytes(16))
+        session = self.random.randbytes(16)
+        self.intake = Intake(self, self.state, lambda: self.applier.index, session)
         self.applier = Applier(self.state, booted.applied, self.intake.answered)
         self.peers = Peers(self, booted.refusal)
         try:
             self.engine = self._make_engine(booted.configurations)
         except ValueError as error:  # The log has an entry that this version can't read.
             raise LogError(f"the data directory can't be used: {error}") from error
-        self.reads = LinearizableReads(self)
+        self.reads = LinearizableReads(self, int.from_bytes(session[:7]))  # Messages take numbers below 2**62.
         self.leader_questions = LeaderQuestions(self, self.answer)
         self.snapshotting = Snapshotting(self, self.applier, self.journal, self.store, self.random)
         self._log_start = LogStart(

@@ -48,7 +48,10 @@ def _ask_leader(host: MemberContext, frame: Frame, here: Callable[[], None]) -> 
 class LinearizableReads:
     """Linearizable reads: asks the leader for a read index; waiting reads share one request."""
 
-    def __init__(self, host: MemberContext) -> None:
+    def __init__(self, host: MemberContext, last_question: int = 0) -> None:
+        """Questions are numbered from `last_question` + 1. Each run of a member must use other numbers, because a
+        leader may still answer a question of an earlier run, and that read index may be too old for this run's reads.
+        """
         self._host = host
         self.confirmed = (-math.inf, 0)
         """When the last answered question was sent, and the read index that came back.
@@ -58,7 +61,7 @@ class LinearizableReads:
         self._waiting: dict[asyncio.Future[int], float] = {}
         """Reads that wait for the next question, with their deadlines."""
         self._asked: dict[asyncio.Future[int], float] = {}
-        self._question = 0
+        self._question = last_question
         self._asked_at: float | None = None
         self._planned = False
         self._expiry: asyncio.TimerHandle | None = None

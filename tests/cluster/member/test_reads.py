@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from cluster.api import NoLeader, ReadMode
-from tests.cluster.member.group import Members, later
+from tests.cluster.member.group import STEADY, Members, later
 from tests.process.agents import until
 
 
@@ -53,6 +53,57 @@ async def test_a_read_on_a_follower_costs_the_leader_no_round(three: Members) ->
     before = rounds._round
     await follower.read_barrier(ReadMode.LINEARIZABLE, later(20))
     assert (three.machines[follower.options.name].items, rounds._round) == ([b"x"], before)
+
+
+class Delay:
+    """Stops a member's clock, and holds back the messages that arrive for it, unless they are of the kind `but`."""
+
+    def __init__(self, log, but=None):
+        log._local._timer.cancel()
+        transport, self.held = log._local.transport, []
+        self._deliver = deliver = transport._on_message
+        transport._on_message = lambda *came: deliver(*came) if came[1][0] == but else self.held.append(came)
+
+    def has(self, kind):
+        return [(peer, frame) for peer, frame in self.held if frame[0] == kind]
+
+    def deliver(self, kind):
+        for peer, frame in self.has(kind):
+            self._deliver(peer, frame)
+
+
+async def test_a_restarted_member_takes_no_answer_to_a_question_of_its_earlier_run() -> None:
+    """A leader's machine is paused during a round, and its clock with it. It wakes deposed, and ends that round."""
+    five = Members(["s1", "s2", "s3", "s4", "s5"], timing=STEADY)
+    await five.start()
+    try:
+        paused = await five.led()
+        old, reader, writer, *_ = sorted(five.logs, key=lambda name: five[name] is not paused)
+        await five.propose(reader, b"early", 60)
+        at_paused = Delay(paused, but="read?")
+        with pytest.raises(NoLeader):
+            await five[reader].read_barrier(ReadMode.LINEARIZABLE, later(0.01))
+        rounds = paused._local.engine._leadership._reads
+        await until(lambda: sum(ack[2] == rounds._round for _, ack in at_paused.has("ack")) == 2, what="the round")
+        await five.stop(reader)
+        await five.start(reader)
+        await five.propose(reader, b"again", 60)  # This waits for another leader.
+        await until(lambda: reader in paused._local.transport.connected(), what="the old leader sees the new run")
+
+        at_reader = Delay(five[reader])
+        await five.propose(writer, b"late", 60)
+        read = asyncio.create_task(five[reader].read_barrier(ReadMode.LINEARIZABLE, later(60)))
+        await until(lambda: at_reader.has("read"), what="the new leader's answer")
+        at_reader.held.clear()
+        at_paused.deliver("ack")
+        await until(lambda: at_reader.has("read"), what="the old leader's answer")
+        assert at_reader.has("read")[0][0] == old
+        at_reader.deliver("read")
+        await asyncio.sleep(0.01)
+        assert not read.done(), five.machines[reader].items
+        read.cancel()
+    finally:
+        await five.stop()
 
 
 async def test_reads_that_gave_up_without_a_leader_are_forgotten(three: Members) -> None:
