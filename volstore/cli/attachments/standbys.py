@@ -15,6 +15,8 @@ from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import command_line, printable
 
 _STANDBYS = "/v1/standbys"
+_NO_HINDRANCES = "service-failing", "data-misplaced", "volume-empty", "data-stranded"
+"""A move that has begun never waits because of these problems."""
 _TELL_SECONDS = 0.7
 """After so many seconds a move tells the user what it waits for. It then checks that again at the same interval."""
 # The default outlasts that of --health-start-period, so that a service that never works fails the move.
@@ -175,7 +177,7 @@ def _why_waiting(client: SyncClient, volume_id: str, rows: list[dict[str, Any]],
     if not target["HolderID"]:
         return f"node {target['NodeName']} hasn't claimed the volume yet"
     problems = client.get(f"/v1/volume/csi/{segment(volume_id)}/problems")
-    present = (problem for problem in problems if problem["Kind"] != "service-failing")
+    present = (problem for problem in problems if problem["Kind"] not in _NO_HINDRANCES)
     causes = [problem for problem in present if problem["NodeID"] == target["HolderID"]]
     # A service that has run nowhere for a while has a problem without a node, which says how to free the volume.
     overdue = [problem for problem in problems if (problem["Kind"], problem["NodeID"]) == ("service-down", "")]
