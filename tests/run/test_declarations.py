@@ -5,6 +5,7 @@ import pytest
 from tests.run.model_docker import BY_PATH, COMPOSE, READ_ONLY, id_of, part
 from tests.run.test_barrier import service_of
 from tests.run.test_inventory import LAST_HOLDER, UNNAMED, inventory
+from volstore.linux.engines.compose import PROJECT_LABEL
 from volstore.run import clients, compose
 from volstore.run.checks import Health
 
@@ -41,6 +42,27 @@ def test_may_differ_allows_a_new_volume_of_the_image_below_the_bind(host):
     host.docker.run("pg", BY_PATH, UNNAMED | {"Destination": "/data/cache"})
     host.wait(2)
     assert (host.has_released, inventory(host)["Remarks"]["Finding"]) == (False, "hidden /data/cache")
+
+
+@pytest.mark.parametrize(
+    ("place", "is_filled", "image", "more", "serves"),
+    [
+        ("/pg", True, "17", {}, False),
+        ("/pg", False, "17", {}, True),
+        ("/pg", True, "17", {"may_differ": True}, True),
+        ("/pg", True, id_of("pg"), {}, True),
+        ("/cache", True, "17", {}, True),
+    ],
+)
+def test_an_update_does_not_serve_from_a_new_volume_around_the_bind(host, place, is_filled, image, more, serves):
+    host.empty = {UNNAMED["Source"]}
+    host.start(RUN, LAST_HOLDER | {"Places": {":/pg/data": "db"}, "Images": {"pg": image}}, **more)
+    host.docker.run("pg", BY_PATH | {"Destination": "/pg/data"}, UNNAMED | {"Destination": place})
+    host.wait(3)
+    assert serves or not inventory(host)["Used"], "the earlier image must not count as replaced"
+    host.empty = set() if is_filled else host.empty
+    host.wait(10)
+    assert (host.has_released, not host.agent.standing["Unready"]) == (not serves, serves)
 
 
 def test_a_container_that_the_kernel_shows_without_any_of_its_volume_never_serves(host):
@@ -109,6 +131,20 @@ def test_a_new_version_of_a_part_replaces_the_earlier_one(host):
     assert set(inventory(host)["Used"]) == {"mariadb"}
 
 
+def test_a_scripts_image_is_replaced_by_one_of_another_name_in_a_maintenance(host):
+    host.start(f"sh -c '{RUN}\ndocker run pgvector'")
+    old = host.docker.run("pg", BY_PATH)
+    host.wait(2)
+    host.agent.tell(State="maintenance")
+    old.end()
+    host.command.end(0)
+    host.wait(5)
+    host.agent.tell(State="running")
+    host.docker.run("new", BY_PATH, image="pgvector")
+    host.wait(5)
+    assert (host.starts, set(inventory(host)["Used"])) == (2, {"pgvector"})
+
+
 @pytest.mark.parametrize("is_declared", [True, False])
 def test_a_further_container_of_the_project_counts_only_if_the_file_declares_it_but_always_ends(host, is_declared):
     host.start(COMPOSE)
@@ -124,14 +160,29 @@ def test_a_further_container_of_the_project_counts_only_if_the_file_declares_it_
     assert (admin.lives, admin.policy) == (False, "unless-stopped")
 
 
-def test_a_late_container_of_a_scripts_project_says_nothing_about_the_service(host):
+@pytest.mark.parametrize("declared", [["pg"], ["pg", "admin"]])
+def test_a_late_container_of_a_scripts_project_counts_only_if_the_file_declares_it(host, declared):
     host.replace(FRESH_SECONDS=2)
+    declare(host, *declared)
     host.start(f"sh -c '{COMPOSE}'")
     host.docker.run("pg", BY_PATH, labels=part("pg"))
     host.wait(4)
-    host.docker.run("admin", image="admin", labels=part("admin"))
+    host.docker.run("admin", image="admin", labels=part("admin") | {f"{PROJECT_LABEL}.config_files": "/compose.yaml"})
     host.wait(5)
-    assert set(inventory(host)["Used"]) == {"pg"}
+    assert set(inventory(host)["Used"]) == set(declared)
+
+
+def test_a_script_that_was_changed_in_a_maintenance_is_declared_once_it_starts(host, tmp_path):
+    (script := tmp_path / "start").write_text(f"#!/bin/sh\n{RUN}")
+    start_after_holder(host, f"sh {script}", is_alike=True)
+    before = inventory(host)["Remarks"]["Scripts"]
+    host.agent.tell(State="maintenance")
+    host.command.end(0)
+    script.write_text(f"#!/bin/sh\n{RUN}:2")
+    host.wait(15)
+    assert inventory(host)["Remarks"]["Scripts"] == before
+    host.agent.tell(State="running")
+    assert (host.starts, inventory(host)["Remarks"]["Scripts"] != before) == (2, True)
 
 
 def test_only_scripts_count_as_declarations_and_only_by_what_they_do(monkeypatch, tmp_path):

@@ -132,6 +132,14 @@ def test_the_volume_with_the_misplaced_data_is_named_if_it_outlasts_its_containe
     assert (verdict.lies_in, UNNAMED in verdict.misplaced) == (lies_in, not is_removed)
 
 
+@pytest.mark.parametrize("shown", [{"/data": "pg"}, {}])
+def test_of_an_images_two_volumes_the_one_with_files_is_named(shown):
+    mounts = bind("/srv/pg" if shown else "/srv/gp", "/data"), local("1" * 64, "/data/configdb")
+    mongo = container("db", *mounts, local(UNNAMED, "/data/db"))._replace(is_removed=False)
+    verdict = judge({"pg": "/srv/pg"}, [mongo], {mongo.container: shown}, filled=[UNNAMED])
+    assert (verdict.lies_in, "docker cp db:/data/db " in verdict.misplaced) == (f"docker volume {UNNAMED}", True)
+
+
 def test_an_accepted_finding_hides_no_other():
     mounts = bind("/srv/pg", "/pg"), local("1" * 64, "/pg/cache"), local("2" * 64, "/cache"), local(UNNAMED, "/data")
     db, paths, accepted = container("db", *mounts), {"pg": "/srv/pg", "dumps": "/srv/dumps"}, []

@@ -20,23 +20,27 @@ def stopped(host, command, seconds=60, name="db.1"):
 
 
 @pytest.mark.parametrize(
-    ("earlier", "seconds", "is_empty", "accepted", "deed"),
+    ("earlier", "seconds", "changes", "deed"),
     [
-        (RUN, 60, False, [], "remove"),
-        (f"{RUN}:16", 60, False, [], "remove"),
-        ("", 1, False, [], "rename"),
-        (RUN.replace("/data", "/dta"), 60, False, [], "rename"),
-        (RUN, 60, True, [], "rename"),
-        (RUN, -3600, True, [], "rename"),
-        (RUN, 1, True, [], "remove"),
-        (RUN, 60, True, ["empty"], "remove"),
+        (RUN, 60, "", "remove"),
+        (f"{RUN}:16", 60, "", "remove"),
+        (RUN, 60, "A /data\nC /etc\nC /run\nA /run/pg.pid\nC /var\nC /var/log\nA /var/log/pg\nD /setup", "remove"),
+        (RUN, 60, "C /usr\nC /usr/sbin\nA /usr/sbin/docker-init", "remove"),
+        ("", 1, "", "rename"),
+        (RUN.replace("/data", "/dta"), 60, "", "rename"),
+        (RUN, 60, "C /var\nC /var/lib\nA /var/lib/grafana\nA /var/lib/grafana/grafana.db", "rename"),
+        (RUN, 60, "C /etc\nC /etc/app.db", "rename"),
+        (RUN, 60, None, "rename"),
+        (RUN, -3600, "A /rows", "rename"),
+        (RUN, 1, "A /rows", "remove"),
     ],
 )
-def test_a_container_with_the_name_is_removed_only_if_it_has_no_data(host, earlier, seconds, is_empty, accepted, deed):
-    stopped(host, earlier, seconds)
+def test_a_container_with_the_name_is_removed_only_if_it_has_no_data(host, earlier, seconds, changes, deed):
+    """Neither the files on the volume nor the owner's acceptance say what lies in the container."""
+    old = stopped(host, earlier, seconds)
+    old.changes, old.refuses = changes, {"diff"} if changes is None else set()
     stopped(host, "", name="db-1")
-    host.empty = {"/srv/db"} if is_empty else set()
-    host.start(RUN, {"Accepted": accepted})
+    host.start(RUN, {"Accepted": ["empty"]})
     assert host.after("mount db") == [f"{deed} db.1", "start command"]
 
 

@@ -191,7 +191,7 @@ class Barrier:
                 found = [each for each in own.in_the_way() if each.container not in staying]
                 called = await self._disarm_running(found)
                 if not found and self._name_to_free():
-                    self._name = await names.free_name(self._users_engines, news, service.command, own.directories)
+                    self._name = await names.free_name(self._users_engines, service.command)
             except OSError as error:  # A question also fails if a container is removed at that moment.
                 news.say(f"waits for the engine: {(why := str(error))}")
                 await asyncio.sleep(_AGAIN_SECONDS)

@@ -86,7 +86,6 @@ class ServiceContainers:
         self._news, self._members = news, members
         self._every_place, self._are_expected = places, are_expected
         self.places = [place for place in places if are_expected or not place.is_shared]
-        self.directories = [place.directory for place in places]
         self._cgroup = cgroup
         self._run = run
         self._clock = asyncio.get_running_loop().time

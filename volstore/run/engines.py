@@ -25,6 +25,8 @@ from volstore.run.plans import Plan, plan_of
 from volstore.run.service import News, Service
 
 ASK_SECONDS = 20.0
+_COMPOSE_OPTIONS = {"--file": "config_files", "--env-file": "environment_file", "--project-directory": "working_dir"}
+"""For each option that chooses a project, the end of the label in which Compose notes the option's value."""
 
 
 def _json_in(text: str) -> Any:
@@ -151,6 +153,16 @@ class Engines:
             news.image_volumes[id] = list((shown.get("Config") or {}).get("Volumes") or ())
             news.digests[id] = hashlib.sha256(json.dumps(content).encode()).hexdigest()[:32]
         return news.contents.get(news.digests[id], id)
+
+    async def is_declared(self, each: Facts) -> bool:
+        """Return whether the Compose files from which a container was made start its part without a profile."""
+        options = [
+            f"{option}={path}"
+            for option, label in _COMPOSE_OPTIONS.items()
+            for path in filter(None, each.labels.get(f"{PROJECT_LABEL}.{label}", "").split(","))
+        ]
+        text = await self.ask(each.container.engine, "compose", *options, "config", "--services") if options else ""
+        return each.part in text.splitlines()
 
     async def read_project(self) -> Plan:
         """Return what the command would start. Only Compose 2 can tell."""

@@ -36,7 +36,7 @@ class Expectations:
         """The volumes that the last holder's containers had, and that this turn's haven't yet been seen to have."""
         self._places = {at[1:]: source for at, source in news.places.items() if at[:1] == ":"}
         self._images = news.holders_images
-        self._has_same_command = bool(news.key) and list(news.holders_digests) == news.digests_of(service)
+        self._digests = list(news.holders_digests) if news.key else None
         self._is_single = bool(images.named_in(service.command))
         """Whether the command is a `docker run` or `podman run`."""
         self._clock = asyncio.get_running_loop().time
@@ -47,7 +47,8 @@ class Expectations:
 
     def _are_declarations_equal(self, found: Sequence[Facts] = ()) -> bool:
         here = {name: id for name, id in self._news.images.items() if id} | {one.image: one.image_id for one in found}
-        return self._has_same_command and all(self._images.get(name, id) == id for name, id in here.items())
+        has_same_command = self._digests == self._news.digests_of(self._service)
+        return has_same_command and all(self._images.get(name, id) == id for name, id in here.items())
 
     def _declared_paths(self) -> dict[str, str] | None:
         """Return the volumes that only the command's containers can use, or None if there is no telling. A script may

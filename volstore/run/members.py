@@ -5,8 +5,9 @@
     `docker run`            the container with the label that volstore has added to the command
     anything else           those that come with the command and use a volume, if the command's scripts name their image
 
-A container that replaces an own container under the same name is an own container too. Only own containers say
-anything about the service: its images, its mounts, its health, and whether it still runs.
+A container that replaces an own container under the same name is an own container too, and so is a later part of a
+script's project if the Compose file declares it. Only own containers say anything about the service: its images, its
+mounts, its health, and whether it still runs.
 
 Every other container that may write a volume is a *guest*. A guest says nothing about the service, but it ends with the
 turn, because it must not write once the volume has left. A *companion* is no guest: it names the volume, and is
@@ -51,6 +52,7 @@ class Members:
         """Expect the containers of a command that is about to start. A project's containers may go on running."""
         self.text = clients.text_of(self._service)
         """The command with its scripts, and the command lines of the engines' clients that it has run."""
+        self._news.scripts = clients.scripts_of(self._service)
         self._began = time.time()
         self._until = math.inf if self.engines_named else _clock() + FRESH_SECONDS
         self._clients: dict[tuple[str, ...], Container | None] = {}

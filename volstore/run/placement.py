@@ -79,7 +79,7 @@ def _hidden_folders(view: View) -> Iterator[Verdict]:
     """Find a volume of the engine that lies over a folder of the service's volume, as an image's VOLUME may."""
     for each in view.containers:
         volumes = view.volumes_in(each)
-        for mount in (one for one in _writable(each) if one.get("Driver") == "local"):
+        for mount in (one for one in _writable(view, each) if one.get("Driver") == "local"):
             target = Path(mount["Destination"])
             above = [volumes[str(at)] for at in target.parents if str(at) in volumes]
             if above and str(target) not in volumes:
@@ -109,7 +109,7 @@ def _unmounted_volumes(view: View) -> Iterator[Verdict | None]:
     elsewhere = (
         (each, mount["Destination"])
         for each in view.containers
-        for mount in _writable(each)
+        for mount in _writable(view, each)
         if mount["Destination"] not in view.shown.get(each.container, ())
     )
     each, place = next(elsewhere, (view.containers[0], "PATH"))
@@ -147,19 +147,24 @@ def _folders_around(view: View) -> Iterator[Verdict]:
                 yield verdict._replace(would_delete=False)
 
 
-def _filled_unnamed_volumes(view: View) -> Iterator[Verdict]:
-    """Find an unnamed volume with files, in a container that has the service's volume at a path of no VOLUME."""
+def _filled_unnamed_volumes(view: View) -> Iterator[Verdict | None]:
+    """Find an unnamed volume with files, in a container that has the service's volume at a path of no VOLUME. A new
+    image that fills such a volume around the last holder's path has begun afresh, as PostgreSQL 18 does after 17."""
     is_in_doubt = False
     for each in view.containers:
         volumes = view.volumes_in(each)
         point = min(_strays(each, volumes), default="")
         for mount in for_data(each) if point else ():
+            place, is_update = mount["Destination"], view.is_guarded and each.image_id not in view.held_images
+            lacking = sorted({volume_of(view.held[at]) for at in view.held if is_update and _is_in(at, [place])})
             if mount["Name"] in view.filled:
-                place = mount["Destination"]
                 text = f"the container {each.name} mounts volume {volumes[point]} at {point}, but has files in an"
-                yield _found(view, each, place, f"{text} unnamed volume at {place}", f"unnamed {place}")
-            else:
-                is_in_doubt |= abs(view.now - each.started) < FILLING_SECONDS
+                verdict = _found(view, each, place, f"{text} unnamed volume at {place}", f"unnamed {place}")
+                yield verdict._replace(lacking=lacking)
+            elif abs(view.now - each.started) < FILLING_SECONDS:
+                is_in_doubt = True
+                if lacking:
+                    yield None
     if is_in_doubt:
         yield Verdict(is_in_doubt=True)
 
@@ -173,9 +178,13 @@ _RULES: Sequence[Callable[[View], Iterator[Verdict | None]]] = (
 )
 
 
+def is_scratch(place: str) -> bool:
+    return _is_in(place, _SCRATCH)
+
+
 def for_data(each: Facts) -> list[Mapping[str, Any]]:
     """Return a container's unnamed volumes that may have data."""
-    some = (mount for mount in each.unnamed_volumes if not _is_in(mount["Destination"], _SCRATCH))
+    some = (mount for mount in each.unnamed_volumes if not is_scratch(mount["Destination"]))
     return sorted(some, key=lambda mount: mount["Destination"])
 
 
@@ -192,9 +201,11 @@ def _found(view: View, each: Facts, place: str, text: str, finding: str) -> Verd
     return Verdict(text + cure, each.is_removed, finding, lies_in)
 
 
-def _writable(each: Facts) -> list[Mapping[str, Any]]:
-    """Docker lists the mounts in changing orders, and each new text of a verdict would be an entry in the log."""
-    return sorted((mount for mount in each.mounts if mount.get("RW")), key=lambda mount: mount["Destination"])
+def _writable(view: View, each: Facts) -> list[Mapping[str, Any]]:
+    """Return the writable mounts, beginning with the volumes that have files, because a verdict names only one mount.
+    Docker lists the mounts in changing orders, and each new text of a verdict would be an entry in the log."""
+    writable = (mount for mount in each.mounts if mount.get("RW"))
+    return sorted(writable, key=lambda mount: (mount.get("Name") not in view.filled, mount["Destination"]))
 
 
 def _through_links(each: Facts, shown: Mapping[str, str], volume: str, path: str) -> set[str]:

@@ -32,7 +32,7 @@ def _last_line(error: OSError) -> str:
 class Readiness:
     def __init__(self, service: Service, news: News, engines: Engines, barrier: Barrier) -> None:
         self._service, self._news, self._engines, self._barrier = service, news, engines, barrier
-        news.own_images, news.scripts = images.named_in(service.command), clients.scripts_of(service)
+        news.own_images = images.named_in(service.command)
         self.has_read = service.compose is None
         """Whether this run has tried to read its Compose file."""
         self._places = list(filter(None, service.paths.values()))

@@ -166,6 +166,8 @@ class Survey:
     def note_restart(self) -> None:
         """Judge the containers anew, because the command starts again after a maintenance."""
         self._news.verdict, self._news.is_settled = None, False
+        if self._news.project is None:  # The owner may have put other images into the script.
+            self._parts = {}
 
     async def look(self, seconds: float = ASK_SECONDS) -> None:
         """Ask the engine now. If it doesn't answer in time, its last answer stays."""
@@ -233,6 +235,10 @@ class Survey:
         if news.parts and (come or before - present):
             with contextlib.suppress(OSError):  # The parts stay as they were while the owner is editing the file.
                 news.parts = (await self._engines.read_project()).parts
+        elif news.project is not None and self._members.are_complete:  # A script may start its parts in stages.
+            for each in (one for one in every if one.part in come):
+                with contextlib.suppress(OSError):  # The file may need the script's variables.
+                    self._members.own |= {each.container} if await self._engines.is_declared(each) else set()
 
     def _is_of_turn(self, each: Facts) -> bool:
         return each.is_alive or each.container in self._records or max(each.created, each.started) >= self._began
