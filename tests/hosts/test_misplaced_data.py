@@ -7,6 +7,7 @@ import re
 import pytest
 
 from tests.hosts.host import CHECKOUT
+from tests.hosts.lab import until
 from tests.hosts.services import OLD_DATA, hosts, service
 from tests.pasted import steps
 
@@ -121,7 +122,8 @@ def test_the_manual_updates_the_database_and_goes_back_to_the_earlier_tag(hosts,
     for host in hosts:
         service.type(host, as_in_readme(service, "postgres:17.6-trixie"))
     follow(service, "Update the database")
-    assert "is on node b" in a.sh(f"volstore service logs {service.name}").splitlines()[-1]
+    logs = f"volstore service logs {service.name}"
+    until(lambda: "is on node b" in a.sh(logs).splitlines()[-1], "the log names the holder")
     follow(service, "Go back to the earlier tag")
     assert service.starts() == ["postgres:17.6-trixie", "postgres:17.7-trixie", "postgres:17.6-trixie"]
     service.is_healthy()
