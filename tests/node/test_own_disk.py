@@ -16,6 +16,20 @@ trigger=/sys/fs/ext4/$(basename $(findmnt -no SOURCE $0))/trigger_fs_error
 echo harmless >$trigger; "$@"
 mount -o remount,errors=remount-ro $0; echo fatal >$trigger; "$@"
 """
+_DAMAGED = "import sys; from volstore.node.own_disk import damaged_device; print(damaged_device(sys.argv[1]))"
+_REPAIR = """truncate -s 200M $0.img; mkfs.ext4 -q $0.img; mount -o loop,errors=continue $0.img $0; "$@"
+device=$(findmnt -no SOURCE $0); echo harmless >/sys/fs/ext4/${device#/dev/}/trigger_fs_error; sync -f $0
+umount $0; mount -o loop $0.img $0; "$@"
+umount $0; fsck.ext4 -a $0.img >&2 || [ $? = 1 ]; mount -o loop $0.img $0; "$@"
+"""
+
+
+@needs_root
+def test_recorded_errors_are_named_until_the_check_of_a_boot_has_repaired_them(tmp_path):
+    (disk := tmp_path / "disk").mkdir()
+    command = ["unshare", "-m", "sh", "-ec", _REPAIR, disk, sys.executable, "-c", _DAMAGED, disk]
+    before, damaged, repaired = subprocess.check_output(command, text=True, timeout=120).splitlines()
+    assert (before, damaged.rstrip("0123456789"), repaired) == ("", "/dev/loop", "")
 
 
 @needs_root

@@ -57,6 +57,7 @@ from volstore.node.host import state_dir
 from volstore.node.host.device_links import DeviceLinks
 from volstore.node.host.host import Host, HostRefused, read_boot_id
 from volstore.node.host.state_dir import IdentityError, StateDirOwner, WrongStateDir, load_identity, machine
+from volstore.node.last_boot import LastBoot
 from volstore.node.lifecycle.expansion import Expansions
 from volstore.node.lifecycle.operations import TakenAttempts, VolumeOperations
 from volstore.node.lifecycle.storage import StorageReports
@@ -183,7 +184,9 @@ async def _parts(node: _Node) -> list[Part]:
     own_disk = OwnDiskWatch(settings.state_dir, changed.set)
     names = VolumeNames(registry, settings.engine_namespace, settings.state_dir)
     local_volumes = LocalVolumeWatch(names.is_listed, changed.set)
-    about = partial(_about, settings, attributes(), host_volumes, refresh, restic, own_disk, local_volumes)
+    last_boot = LastBoot(settings.state_dir, boot_id)
+    of_host = attributes() | last_boot.attributes()
+    about = partial(_about, settings, of_host, host_volumes, refresh, restic, own_disk, local_volumes)
     registration = Registration(registry, reconciler.plugins.all, about, changed)
     if node.has_device:
         registration.heartbeats.hurry()
@@ -236,6 +239,7 @@ async def _parts(node: _Node) -> list[Part]:
         access,
         restic,
         own_disk,
+        last_boot,
         Control(
             settings.socket, mounting, holds, standbys, stopping, refused, group_locks, usages.shown, status, _ready
         ),

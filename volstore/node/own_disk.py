@@ -1,6 +1,7 @@
 """Tells the servers when the node agent can't write its records, so that no service waits for this host in vain.
 
-The servers also learn whether the host would reset itself if its disk failed.
+The servers also learn whether the host would reset itself if its disk failed, whether such a reset is near, and whether
+the host's file systems have recorded errors.
 """
 
 from __future__ import annotations
@@ -10,10 +11,12 @@ import errno
 import os
 import tempfile
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 from volstore.linux.mounts import ext4
-from volstore.protocol.replica_notes import RESET_RECORD
+from volstore.protocol.crashes import DAMAGED, TROUBLE
+from volstore.protocol.replica_notes import DISK_TROUBLE, RESET_RECORD
 from volstore.protocol.replicas import RESETS
 from volstore.protocol.service_events import UNWRITABLE_ATTRIBUTE
 
@@ -40,6 +43,22 @@ def why_unwritable(directory: Path) -> str:
     return ""
 
 
+def damaged_device(*paths: Path) -> str:
+    """Return the device of the first of these paths whose file system has recorded errors, or ""."""
+    for path in paths:
+        with suppress(OSError):  # `why_unwritable` tells of a disk that fails altogether.
+            if ext4.has_had_errors(path):
+                return f"/dev/{ext4.device_name(path)}"
+    return ""
+
+
+def _trouble() -> str:
+    try:
+        return DISK_TROUBLE.read_text()
+    except (FileNotFoundError, PermissionError):
+        return ""
+
+
 class OwnDiskWatch:
     """The part that looks at the state directory. It calls `changed` when the node must be registered again."""
 
@@ -49,8 +68,13 @@ class OwnDiskWatch:
         self._found = self._look()
 
     def _look(self) -> dict[str, str]:
-        why, resets = why_unwritable(self._directory), {RESETS: "true" if RESET_RECORD.exists() else "false"}
-        return resets | ({UNWRITABLE_ATTRIBUTE: why} if why else {})
+        found = {
+            RESETS: "true" if RESET_RECORD.exists() else "false",
+            UNWRITABLE_ATTRIBUTE: why_unwritable(self._directory),
+            DAMAGED: damaged_device(self._directory, Path("/")),
+            TROUBLE: _trouble(),
+        }
+        return {name: value for name, value in found.items() if value}
 
     def attributes(self) -> dict[str, str]:
         return self._found

@@ -15,6 +15,8 @@ CLOSED, BLANK, SERVING = "closed", "blank", "serving"
 """Only a disk that is `BLANK` may be formatted, and only a disk that is `SERVING` may get a new mount."""
 RESET_RECORD = Path("/run/volstore-reset/changes.json")
 """This file exists while volstore-reset.service runs."""
+DISK_TROUBLE = RESET_RECORD.with_name("trouble")
+"""While a disk stalls or fails, volstore-reset.service says so in this file."""
 
 
 class Link(msgspec.Struct, frozen=True):

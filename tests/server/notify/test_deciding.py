@@ -16,7 +16,7 @@ class Servers:
     def __init__(self):
         self.now, self.told = 0, Told(WEBHOOK, 0)
         self.timers = dict.fromkeys("abc", Timers())
-        self.mute, self.failovers, self.sent = "", [], []
+        self.mute, self.failovers, self.sent, self.events = "", [], [], {}
 
     def spend(self, minutes, problems=None):
         """Return the titles of the messages. All servers look at the same moment, which is the worst for duplicates."""
@@ -25,7 +25,7 @@ class Servers:
             self.now += 10
             told = self.told
             for rank, name in enumerate(sorted(self.timers)):
-                look = Look(self.now, 10, self.now, problems or {}, self.failovers, rank)
+                look = Look(self.now, 10, self.now, problems or {}, self.failovers, rank, events=self.events)
                 self.timers[name], news = decide(self.timers[name], told, look)
                 if news and name not in self.mute:
                     self.told = news.told
@@ -41,6 +41,20 @@ def test_a_problem_is_told_once_then_daily_and_at_its_end():
     assert servers.spend(60, FULL) == ["still: db is full (1 problem still there)"]
     assert servers.spend(4) == [ENDED]
     assert servers.spend(25 * 60) == []
+
+
+def test_an_event_is_told_once_without_a_reminder_or_an_end():
+    servers = Servers()
+    servers.events = {"host-crashed/a/1": Trouble("a crashed")}
+    assert servers.spend(1) == ["a crashed (1 new problem)"]
+    servers.timers = dict.fromkeys("abc", Timers())
+    assert servers.spend(25 * 60) == []
+    assert servers.spend(6, FULL) + servers.spend(4) == [NEW, ENDED]
+    servers.events = {}
+    assert servers.spend(10) == []
+    servers.events = {"host-crashed/a/2": Trouble("a crashed again")}
+    assert servers.spend(10) == ["a crashed again (1 new problem)"]
+    assert list(servers.told.problems) == ["host-crashed/a/2"]
 
 
 def test_a_problem_whose_text_changes_is_the_same_problem():

@@ -1,16 +1,22 @@
 """One server's rounds, on a registry in this process and without any waiting."""
 
-import pytest
+import time
 
+import pytest
+from msgspec.structs import replace
+
+from tests.core.machine import put_node
 from tests.core.replicas.cluster import ask, held
 from tests.core.standbys import claim
 from tests.http.registry import InProcessRegistry
 from volstore.api.health.notifications import DELIVERY_FAILS, INHERITED
 from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.nodes.rows import reported
 from volstore.core.notify.commands import SetReceivers
 from volstore.core.notify.rows import WEBHOOK
 from volstore.core.problem import Problem
 from volstore.core.standbys.problems import SERVICE_FAILING
+from volstore.protocol.crashes import CRASHED_AT
 from volstore.protocol.replicas import TAKE_OVER
 from volstore.server.notify import deciding, notifier
 
@@ -61,6 +67,16 @@ async def test_a_failover_is_told_once_although_the_server_restarts_before_and_a
     (text,) = await sent(registry)
     assert "- volume v failed over from host a to host b" in text
     assert " UTC)" in text
+    assert await sent(registry) == []
+
+
+async def test_a_crash_of_a_host_is_told_once_although_the_server_restarts(registry):
+    machine = held()
+    machine.done(SetReceivers("http://127.0.0.1:1"))
+    machine.done(put_node(replace(reported(machine.state.node("a")), attributes={CRASHED_AT: str(int(time.time()))})))
+    registry.fsm.state = machine.state
+    (text,) = await sent(registry)
+    assert "- host a ended without a shutdown. It was back at " in text
     assert await sent(registry) == []
 
 

@@ -22,6 +22,7 @@ from volstore.core.attachments import problems as mounts
 from volstore.core.failover.problems import of_failover
 from volstore.core.group_locks.problems import of_group_locks
 from volstore.core.lifecycle import problems as operations
+from volstore.core.nodes.crashes import of_crashed_hosts
 from volstore.core.nodes.own_disk import of_own_disks
 from volstore.core.problem import KINDS, Problem
 from volstore.core.refused.reading import of_refused_uses
@@ -141,6 +142,7 @@ CHECKS = [
     ),
     Check(lambda seen: mounts.of_hosts(seen.state), _of_no_volume),
     Check(lambda seen: of_own_disks(seen.state), _of_no_volume),
+    Check(lambda seen: of_crashed_hosts(seen.state, seen.now), _of_no_volume, only_notices=True),
     Check(lambda seen: of_group_locks(seen.state, seen.now), _of_no_volume),
     Check(lambda seen: mounts.of_queues(seen.state), lambda seen, volume: mounts.of_queue(seen.state, _key(volume))),
     Check(

@@ -29,6 +29,7 @@ from volstore.core.events import NodeChanged
 from volstore.core.lifecycle.disks.lives import main_volume
 from volstore.core.lifecycle.queue.placement import topology_of
 from volstore.core.nodes import commands as node_commands
+from volstore.core.nodes.crashes import with_reason
 from volstore.core.nodes.executors import as_no_executor
 from volstore.core.nodes.removal import RemoveLostNode, RemoveNode, is_the_node, tokens_of
 from volstore.core.nodes.rows import Drain, Node, reported
@@ -195,12 +196,15 @@ async def _put(call: http.Call) -> http.Reply:
 
 
 async def _vouched(call: http.Call, command: node_commands.ReportNode) -> node_commands.ReportNode:
-    """Mark the controllers that this node may not run as unhealthy in its report. They then get no calls, and so no
-    volume's secrets."""
+    """Add the reason of the node's last crash to its report. Mark the controllers that this node may not run as
+    unhealthy there. They then get no calls, and so no volume's secrets."""
     await call.barrier()
+    state = call.service.registry.state
+    if (known := state.node(command.node.id)) is not None:
+        attributes = with_reason(reported(known).attributes, command.node.attributes)
+        command = replace(command, node=replace(command.node, attributes=attributes))
     if not call.caller.restricted:
         return command
-    state = call.service.registry.state
     check_name(state, command.node)
     agent = command.manages or state.attachments.host(command.node.id) is not None
     if may_control(state, call.caller.rights(state), command.node.id, agent=agent):

@@ -201,6 +201,8 @@ REMARKS = 14
 """A standby's findings have remarks, and a service remembers what its last holder's owner had declared."""
 STARTS_MUST_SUCCEED = 14
 """A host counts as tried only while its last start of the service has succeeded."""
+TOLD_EVENTS = 14
+"""The record of what the owner was told also has hosts' crashes, which an older server would report as ended."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,11 @@ from pathlib import Path
 
 def has_had_errors(path: Path | str) -> bool:
     """Say whether `path` lies on an ext4 that has counted an error. Raises OSError."""
-    device = Path(path).stat().st_dev
-    name = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}").resolve().name
-    count = Path("/sys/fs/ext4", name, "errors_count")
+    count = Path("/sys/fs/ext4", device_name(path), "errors_count")
     return count.exists() and count.read_text().strip() != "0"
+
+
+def device_name(path: Path | str) -> str:
+    """Return the kernel's name for the device on which `path` lies, such as "sda2". Raises OSError."""
+    device = Path(path).stat().st_dev
+    return Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}").resolve().name

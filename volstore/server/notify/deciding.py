@@ -51,6 +51,9 @@ class Look(NamedTuple):
     bounces: Sequence[tuple[int, str]] = ()
     """Further failovers, of services that keep failing on one host after another. These go along with the next message
     but cause none, or the owner would get a message every minute, and the receiver would soon refuse them all."""
+    events: Mapping[str, Trouble] = {}
+    """What has happened lately and is over, by ID. Each event is told once, without a reminder or an end. The record
+    has its ID with an empty text."""
 
 
 class Timers(NamedTuple):
@@ -78,16 +81,17 @@ class News(NamedTuple):
 def decide(timers: Timers, told: Told, look: Look) -> tuple[Timers, News | None]:
     """Return the timers for the next round, and what this server must send now. The same news is returned again until
     `told` includes it."""
-    lasted = _lasted(timers, told, look)
-    absent = {id: timers.absent.get(id, 0.0) + look.elapsed for id in told.problems if id not in look.problems}
+    lasted, known = _lasted(timers, told, look), {id: text for id, text in told.problems.items() if text}
+    absent = {id: timers.absent.get(id, 0.0) + look.elapsed for id in known if id not in look.problems}
     begun = {id: trouble for id, (seconds, trouble) in lasted.items() if seconds >= LASTS}
-    staying = {id: text for id, text in told.problems.items() if absent.get(id, 0.0) < GONE}
+    staying = {id: text for id, text in known.items() if absent.get(id, 0.0) < GONE}
+    events = [trouble for id, trouble in look.events.items() if id not in told.problems]
     # An ID begins with its kind, which the message needs in order to list some problems of each kind.
-    ended = [Trouble(text, id.partition("/")[0]) for id, text in told.problems.items() if id not in staying]
+    ended = [Trouble(text, id.partition("/")[0]) for id, text in known.items() if id not in staying]
     failovers = [Trouble(text) for index, text in look.failovers if index > told.index]
     reminds = look.now - told.listed_at >= REMIND
     lasting = [look.problems.get(id, Trouble(text)) for id, text in staying.items() if reminds]
-    if not (failovers or begun or lasting or ended):
+    if not (failovers or begun or events or lasting or ended):
         return Timers(lasted, absent), None
     # After any server's message, all servers begin to wait again. Otherwise two of them could send the next at once.
     due_for = 0.0 if timers.due_for is None or told != timers.told else timers.due_for + look.elapsed
@@ -95,10 +99,10 @@ def decide(timers: Timers, told: Told, look: Look) -> tuple[Timers, News | None]
     if due_for < WAIT * (look.rank + 1):
         return timers, None
     failovers += [Trouble(text) for index, text in look.bounces if index > told.index]
-    problems = staying | {id: trouble.text for id, trouble in begun.items()}
+    problems = staying | {id: trouble.text for id, trouble in begun.items()} | dict.fromkeys(look.events, "")
     listed_at = int(look.now) if reminds or not staying else told.listed_at
     after = Told(told.channel, look.state_index, problems, listed_at)
-    return timers, News(failovers, list(begun.values()), lasting, ended, after)
+    return timers, News(failovers, [*begun.values(), *events], lasting, ended, after)
 
 
 def _lasted(timers: Timers, told: Told, look: Look) -> dict[str, tuple[float, Trouble]]:

@@ -1,0 +1,10 @@
+"""The attributes by which a node agent tells the servers of its host's last crash, and of trouble with its disks."""
+
+CRASHED_AT = "volstore.crashed_at"
+"""When the node agent found that the previous boot had ended without a shutdown, in seconds since 1970."""
+TROUBLE = "volstore.disk_trouble"
+"""A node has this attribute while its disk stalls or fails, so that volstore-reset.service may soon reset the host."""
+CRASH_REASON = "volstore.crash_reason"
+"""The servers add this attribute. It has the `TROUBLE` that the node reported last before its crash."""
+DAMAGED = "volstore.damaged_file_system"
+"""The device of the host's root or state directory, if its ext4 has recorded errors."""
