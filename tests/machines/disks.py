@@ -16,11 +16,12 @@ from typing import NamedTuple
 
 
 class Model(NamedTuple):
-    """What a guest's disks say about themselves, and the file system of its root."""
+    """What a guest's disks say about themselves, and the file system of its root. Only a SCSI disk has a time-out."""
 
     sector_size: int = 512
     has_trim: bool = True
     root: str = "ext4"
+    scsi_root: bool = False
 
 
 USUAL = Model()
@@ -72,9 +73,18 @@ class Disk:
             content = {"driver": "qcow2", "file": content}
         nodes = [{**content, "node-name": f"{self.name}-content", "discard": "unmap"}, *self._faulty_nodes()]
         sector, trim = self.machine.model.sector_size, "on" if self.machine.model.has_trim else "off"
-        device = f"virtio-blk,drive={self.name},serial={self.name},discard={trim},write-zeroes={trim}"
+        device = "virtio-scsi -device scsi-hd" if self._is_scsi else f"virtio-blk,discard={trim},write-zeroes={trim}"
+        device += f",id={self.name}-disk,drive={self.name},serial={self.name}"
         device += f",logical_block_size={sector},physical_block_size={sector}"
-        return [*(word for node in nodes for word in ("-blockdev", json.dumps(node))), "-device", device]
+        return [*(word for node in nodes for word in ("-blockdev", json.dumps(node))), "-device", *device.split()]
+
+    @property
+    def _is_scsi(self):
+        return self._base and self.machine.model.scsi_root
+
+    @property
+    def _device(self):
+        return f"{self.name}-disk" + ("" if self._is_scsi else "/virtio-backend")
 
     def switch_off(self):
         """Under a running guest, the disk loses its cache, and gives only errors until the next `Machine.boot`."""
@@ -87,6 +97,23 @@ class Disk:
         """The disk answers no request until the next `Machine.boot`, which also loses its cache."""
         self.works = False
         self._server.send_signal(signal.SIGSTOP)
+
+    def stop_writes(self):
+        """Writes wait until the next `Machine.boot`, while reads and flushes go on, as behind a cache."""
+        self.works = False
+        self.limit(bps_wr=1)
+
+    def limit(self, **rates):
+        """Takes the rates of qemu's `block_set_io_throttle`. Without any, the disk is fast again."""
+        unlimited = dict.fromkeys(("bps", "bps_rd", "bps_wr", "iops", "iops_rd", "iops_wr"), 0)
+        self.machine.ask_qemu("block_set_io_throttle", id=self._device, **unlimited | rates)
+
+    def stop_flushes(self):
+        """Flushes wait until the next `Machine.boot`, while reads and writes go on."""
+        self.works = False
+        command = f'qemu-io -d {self._device} "break flush_to_os flush"'
+        said = self.machine.ask_qemu("human-monitor-command", **{"command-line": command})
+        assert not said, said
 
     def wake(self):
         """Ends a hang. Unlike a boot, this keeps the disk's cache."""
@@ -118,3 +145,4 @@ class Disk:
 
 
 FAULTS = {"dies": Disk.switch_off, "hangs": Disk.hang, "turns read-only": Disk.turn_read_only}
+STALLS = {"writes": Disk.stop_writes, "flushes": Disk.stop_flushes}

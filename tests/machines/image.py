@@ -76,14 +76,15 @@ WantedBy=multi-user.target
 # The initial RAM disk gives the guest the name, address and mounts that are on the kernel's command line.
 _INIT = r"""#!/busybox sh
 export PATH=/; /busybox --install -s /; mkdir -p /dev /new; mount -t devtmpfs dev /dev
-for module in $(cat /modules-$lab_root); do insmod /$module; done
-mount -t $lab_root /dev/vda /new
+for module in $(cat /modules-$lab_root /modules-$lab_disk); do insmod /$module; done
+until [ -e /dev/$lab_disk ]; do sleep 0.1; done
+mount -t $lab_root /dev/$lab_disk /new
 [ -s /new/etc/hostname ] || echo $lab_name > /new/etc/hostname
 [ -s /new/etc/hosts ] || printf "127.0.0.1 localhost\n$lab_address $lab_name\n10.0.0.9 nas\n" > /new/etc/hosts
 echo InitiatorName=iqn.2026-01.test.lab:$lab_name > /new/etc/iscsi/initiatorname.iscsi
 printf "[Match]\nName=eth0\n[Network]\nAddress=$lab_address/16\nLinkLocalAddressing=no\n" \
   > /new/etc/systemd/network/lab.network
-set -- b c d e f g h i; for place in $(echo $lab_mounts | tr , ' '); do
+set -- a b c d e f g h i; [ $lab_disk = sda ] || shift; for place in $(echo $lab_mounts | tr , ' '); do
   mkdir -p /new$place; mount -t ext4 -o ro /dev/vd$1 /new$place; shift
 done
 exec switch_root /new /lib/systemd/systemd
@@ -130,13 +131,15 @@ if ! ls /boot/vmlinuz-* 2>/dev/null; then
 fi
 version=$(ls /lib/modules); depmod $version
 cd /initrd; cp /bin/busybox .; chmod 755 init
-for root in ext4 xfs btrfs; do
-    modprobe -S $version -a --show-depends {_BOOT_MODULES} $root | awk '/^insmod/ && !seen[$2]++ {{print $2}}' |
+unpack() {{
+    modprobe -S $version -a --show-depends "$@" | awk '/^insmod/ && !seen[$2]++ {{print $2}}' |
     while read module; do
         name=$(basename $module .xz); echo $name
         case $module in *.xz) busybox xzcat $module;; *) cat $module;; esac > $name
-    done > modules-$root
-done
+    done
+}}
+for root in ext4 xfs btrfs; do unpack {_BOOT_MODULES} $root > modules-$root; done
+unpack virtio_scsi sd_mod > modules-sda; : > modules-vda
 find . | busybox cpio -o -H newc > /boot/initrd
 
 # What `podman import` makes the one container image of.

@@ -110,8 +110,9 @@ class Machine:
             -chardev socket,id=port,fd={port} -device virtio-serial -device virtserialport,chardev=port
             -device virtio-rng -device i6300esb -smp {self.lab.processors}"""
         own = f"lab_name={self.name} lab_address={self.address} lab_mounts={','.join(self.mounts)}"
+        own += f" lab_root={self.model.root} lab_disk={'sda' if self.model.scsi_root else 'vda'}"
         qemu = [*self.lab.clock.wrapper(), "qemu-system-x86_64"]
-        return [*qemu, *options.split(), "-append", f"{_KERNEL_WORDS} {own} lab_root={self.model.root}"]
+        return [*qemu, *options.split(), "-append", f"{_KERNEL_WORDS} {own}"]
 
     def _start_disks(self):
         """Returns qemu's arguments. The initial RAM disk finds the root disk and the mounts by their order."""

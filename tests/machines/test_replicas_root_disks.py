@@ -164,22 +164,14 @@ def test_a_host_that_is_busy_full_frozen_or_paused_is_not_reset(replicas):
         replicas.on(a, "rm -r /filler")
     replicas.on(a, "fsfreeze -f /; sleep 70; fsfreeze -u /")
     with a.stalled():  # Unlike `pause`, this lets the guest's clocks run on.
-        time.sleep(135)  # The watchdog waits for 120 s.
+        time.sleep(70)
     replicas.compare_copies()
     assert (a.boots, a.resets(), replicas.on(a, "systemctl show -P MainPID volstore-reset")) == before
 
 
-def test_the_watchdog_resets_a_host_whose_systemd_hangs(replicas):
-    a, _ = replicas.settle()
-    boots = a.boots
-    a.run("sync; strace -o /dev/null -p 1 & sleep 3; kill -STOP $!; kill -CHLD 1")
-    a.wait_for_boot(boots, timeout=400)
-    replicas.compare_copies()
-
-
 def test_the_notice_has_a_cure_and_stopping_the_unit_undoes_all(replicas):
     a, _ = hosts = with_a_as(replicas, "holder")
-    run, protected = replicas.writes(a), ["10", "errors=panic", "2min"]
+    run, protected = replicas.writes(a), ["10", "errors=panic", "0"]
     assert replicas.on(a, SETTINGS).split() == protected
     replicas.on(a, "systemctl disable --now volstore-reset")
     assert replicas.on(a, SETTINGS).split() == ["0", "errors=continue", "0"]

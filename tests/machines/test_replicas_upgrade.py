@@ -107,3 +107,20 @@ def test_the_writer_outlasts_each_upgrade_and_fails_over_between_the_releases(gu
         fails_over(replicas)
         replicas.compare_copies()
         replicas.until(lambda: VOLUME not in replicas.problems(), "health doesn't name the volume")
+
+
+def test_an_upgrade_from_0_6_0_takes_its_watchdog_away_and_leaves_the_owners(guest_image, tmp_path):
+    showing = "systemctl show -P RuntimeWatchdogUSec"
+    with running_release("585d02e3", guest_image, tmp_path) as replicas:
+        a, b = hosts = replicas.with_holder("a")
+        b.write("/etc/systemd/system.conf.d/own.conf", "[Manager]\nRuntimeWatchdogSec=5min\n")
+        replicas.on(b, "systemctl daemon-reexec")
+        at_once(*(partial(replicas.on, host, "volstore setup node --reset-on-failure") for host in hosts))
+        replicas.until(lambda: replicas.on(a, showing).strip() == "2min", "release 0.6.0 has set the watchdog")
+        run = replicas.writes(a)
+        upgrade_server(replicas.cluster)
+        for host in hosts:
+            replicas.on(host, f"{_SWITCH.format('/opt/source')}; volstore setup restart")
+        assert [replicas.on(host, showing).strip() for host in hosts] == ["0", "5min"]
+        assert (replicas.settle(), replicas.writes(a)) == (hosts, run)
+        fails_over(replicas)

@@ -7,28 +7,32 @@ from pathlib import Path
 import pytest
 
 from volstore.linux.mounts import mountinfo
-from volstore.plugins.replicated import reset
+from volstore.plugins.replicated import reset, stalls
 
-SLOW, NEVER = reset.HANGING_TICKS, None
+SLOW, NEVER = stalls.LEAST_TICKS, None
+WRITES = "disk sda had stopped ending writes"
 
 
-def verdict(*reads):
+def verdict(*reads, stalled=lambda tick: 0, patience=SLOW, warnings=None):
     """Each read is the number of ticks that it takes, or its error. Returns None if the host outlives them all."""
-    left, running = list(reads), []
+    left, running, all_ticks = list(reads), [], itertools.count(1)
 
     def start_read():
-        running[:] = Future(), left.pop(0), itertools.count(1)
+        running[:] = Future(), left.pop(0) if left else "last", itertools.count(1)
         return running[0]
 
     def tick():
         future, read, ticks = running
+        if read == "last":
+            raise IndexError
         if isinstance(read, Exception):
             future.set_exception(read)
         elif next(ticks) == read:
             future.set_result(None)
+        return reset.Stall(stalled(next(all_ticks)), WRITES, patience)
 
     try:
-        return reset.wait_for_failure(start_read, tick)
+        return reset.wait_for_failure(start_read, tick, ([] if warnings is None else warnings).append)
     except IndexError:
         return None
 
@@ -39,18 +43,48 @@ def test_slow_reads_and_passing_errors_reset_nothing():
 
 
 def test_a_disk_that_hangs_or_keeps_failing_has_failed():
-    assert verdict(1, NEVER) == "a read has waited for 60 s"
-    assert verdict(1, *[OSError("failed")] * reset.FAILING_TICKS) == "failed"
+    assert verdict(1, NEVER) == "its disk had stopped ending reads for 60 s"
+    assert verdict(1, *[OSError("EIO")] * reset.FAILING_TICKS) == "its disk had failed: EIO"
 
 
-def test_setup_names_the_failures_that_may_go_unnoticed(tmp_path):
-    def gaps(root, watchdog):
-        return list(reset.gaps(mountinfo.parse(f"1 0 0:9 / / rw - {root} disk rw\n".encode()), watchdog))
+def test_reads_that_a_cache_answers_hide_no_stall_of_the_writes():
+    assert verdict(*[1] * SLOW, stalled=lambda tick: tick) is None
+    assert verdict(*[1] * (SLOW + 1), stalled=lambda tick: tick) == f"{WRITES} for 60 s"
 
-    assert gaps("ext4", tmp_path) == []
-    on_zfs, without_watchdog = gaps("zfs", tmp_path / "absent")
-    assert on_zfs.startswith("/ is on ZFS")
-    assert "no watchdog device" in without_watchdog
+
+def test_reads_and_writes_may_stall_for_the_disks_time_out():
+    assert verdict(180, stalled=lambda tick: tick, patience=180) is None
+    assert verdict(NEVER, patience=180) == "its disk had stopped ending reads for 180 s"
+
+
+def test_the_node_agent_learns_of_a_long_stall_and_of_its_end():
+    warnings, last = [], reset.WARNING_TICKS
+    verdict(*[1] * (last + 1), stalled=lambda tick: tick if tick <= last else 0, warnings=warnings)
+    assert warnings == [""] * (last - 1) + [WRITES, ""]
+
+
+def root_on(kind, device="0:9", source="disk"):
+    return mountinfo.parse(f"1 0 {device} / / rw - {kind} {source} rw\n".encode())
+
+
+def test_setup_names_the_failures_that_may_go_unnoticed(tmp_path, monkeypatch):
+    monkeypatch.setattr(stalls, "BLOCK", tmp_path)
+    (queue := tmp_path / "nvme0n1/queue").mkdir(parents=True)
+    (on_zfs,) = reset.gaps(root_on("zfs"))
+    assert on_zfs.startswith("volstore finds no disk under / (zfs)")
+    btrfs = root_on("btrfs", source="/dev/nvme0n1")
+    assert (list(reset.gaps(btrfs)), reset.own_devices(btrfs)) == ([], {queue.parent: Path("/dev/nvme0n1")})
+    (queue / "io_timeout").write_text("4294966296\n")
+    (too_patient,) = reset.gaps(btrfs)
+    assert "a time-out of 4294966 s" in too_patient
+
+
+@pytest.mark.parametrize(("present", "is_undone"), [("2min", True), ("5min", False)])
+def test_the_watchdog_of_a_killed_older_process_is_taken_back_unless_the_owner_has_set_another(present, is_undone):
+    setting, panic, ran = ["busctl", "set-property", "RuntimeWatchdogUSec", "t"], (["sh", "10"], ["sh", "0"]), []
+    recorded = [panic, ([*setting, "120000000"], [*setting, "0"])]
+    assert reset.without_watchdog(recorded, lambda command: ran.append(command) or present) == [panic]
+    assert ran[1:] == [[*setting, "0"]] * is_undone
 
 
 def test_a_stop_spares_the_commands_that_undo_the_changes():
@@ -59,6 +93,6 @@ def test_a_stop_spares_the_commands_that_undo_the_changes():
 
 def test_the_program_runs_only_as_its_unit(monkeypatch):
     monkeypatch.delenv("RUNTIME_DIRECTORY", raising=False)
-    monkeypatch.setattr(reset, "_open_probe", lambda: pytest.fail("it went on"))
+    monkeypatch.setattr(reset, "_open_probe", lambda table: pytest.fail("it went on"))
     with pytest.raises(SystemExit, match="runs only as"):
         reset.main()

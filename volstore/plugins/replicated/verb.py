@@ -35,8 +35,8 @@ SETUP = SetupOptions(
         click.Option(
             ["--reset-on-failure"],
             is_flag=True,
-            help="Reset this whole host when its root disk fails or hangs, so that its replicated volumes fail over. "
-            "On a host that has replicated storage, you can give it alone.",
+            help="Reset this whole host when its root disk fails, or when the disk of its copies hangs, so that its "
+            "replicated volumes fail over. On a host that has replicated storage, you can give it alone.",
         ),
     ],
     help="With --replicated on two or more hosts, each volume has copies on two of them, and fails over without a "
