@@ -69,7 +69,7 @@ async def test_the_offered_fence_fences_a_node_whose_id_looks_like_an_option(reg
     registry.apply(SetNodeStatus("-n1", "down"))
     shown = (await cli("volume", "status", "-short", "--", "-help")).stdout
     assert "* node web-1 is down and keeps volume -help" in shown
-    assert (await cli(*shlex.split(shown.partition("off for good: volstore ")[2]))).code == 0
+    assert (await cli(*shlex.split(shown.partition("is off, and run `volstore ")[2].partition("`")[0]))).code == 0
     assert registry.state.attachments.host("-n1").fenced
 
 

@@ -118,7 +118,7 @@ def test_an_automatic_volume_needs_a_standby_and_a_service():
         machine.done(LeaveQueue(*KEY, node, "run"))
     leave(machine, "a")
     assert problems(machine) == {}
-    assert "runs nowhere: start volstore run" in problems(machine, 30)["service-down"]
+    assert "runs nowhere: repeat its volstore service install" in problems(machine, 30)["service-down"]
     machine.done(SetFailover(*KEY, "manual"))
     assert (problems(machine, 30), service(machine)) == ({}, None)
 

@@ -30,7 +30,7 @@ def reinstall(lab, lost, printed):
     shutil.rmtree(lost.disk)
     fresh = lab.hosts[lab.hosts.index(lost)] = Host(lab, lost.name, lab.hosts.index(lost) + 1, lost.binds, ())
     fresh.boot()
-    typed(fresh, re.search(rf"volstore setup server --join \S+ --name {fresh.name}", printed)[0] + f" {STORAGE}")
+    typed(fresh, re.search(rf"volstore setup server --join \S+ --name {fresh.name} .*", printed)[0])
     return fresh
 
 
@@ -54,7 +54,7 @@ def test_one_host_is_replaced_under_its_name(lab, hosts):
     a, b, c = hosts
     a.power_cut()
     a = reinstall(lab, a, follow(c, "volstore node replace -- a"))
-    typed(a, INSTALL)
+    typed(a, re.search("cd .* && volstore service install .*", typed(b, "volstore service status -- db"))[0])
     until(lambda: is_healthy(c), "the cluster is healthy", 120)
     assert b.sh("cat /srv/db/file") == "rows\n"
 

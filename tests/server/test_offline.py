@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.storage.disk import RealDisk
-from volstore.server.offline import DEV_MARKER, OfflineError, prepare_dev_directory, verify_journal
+from volstore.server.offline import DEV_MARKER, OfflineError, _as_user, prepare_dev_directory, verify_journal
 
 
 def content(directory: Path) -> list[str]:
@@ -94,3 +94,7 @@ def test_a_directory_that_cannot_be_made_is_told(tmp_path: Path) -> None:
 def test_a_name_that_no_directory_can_have_is_told() -> None:
     with pytest.raises(OfflineError, match="File name too long"):
         verify_journal(Path("x" * 300))
+
+
+def test_root_is_told_to_become_the_owner_of_the_data_as_the_status_says() -> None:
+    assert (_as_user(0), _as_user(3_999_999)) == ("runuser -u root --", "sudo -u '#3999999'")

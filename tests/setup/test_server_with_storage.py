@@ -1,11 +1,13 @@
 """One command makes a machine both a server and a node."""
 
 import re
+import shlex
 
 import pytest
 
 from tests.csi.world import needs_root
 from tests.process.sites import a_site
+from volstore.setup.services import Processes
 
 
 @pytest.mark.parametrize("options", [("--replicated", "1KiB"), ("--replicate-on", "10.0.0.1"), ("--plugin", "x")])
@@ -41,3 +43,23 @@ def test_the_printed_line_adds_a_second_such_machine():
         types = sorted(token["Type"] for token in client.get("/v1/acl/tokens") if token["Type"].startswith("join"))
         assert types == ["join-node", "join-server"]
         assert "--join volstore-server-" not in site.done(*first)
+
+
+@pytest.mark.timeout(600)
+@needs_root
+def test_the_line_that_replace_prints_gives_a_fresh_host_the_storage_of_the_lost_host(tmp_path):
+    (shared := tmp_path / "the nas").mkdir()
+    with a_site() as site:
+        for name in ("s1", "n1", "fresh"):
+            site.node(name)  # The site then removes that node's mounts at the end.
+        site.done(*site.server("s1"))
+        storage = ["--plugin", "dir", "--shared-dir", f"nas={shared}"]
+        site.done(*site.node("n1", "--join", site.token("node"), *storage), on="n1")
+        site.done("node", "fence-device", "set", "n1", "fence_ipmilan", "password=hunter2")
+        Processes(site.folder / "n1").stop("volstore-node")
+        code, said = site.run("node", "replace", "n1")
+        assert (code, "this drops the fence device of n1" in said, "hunter2" in said) == (0, True, False), said
+        assert "volstore node fence-device set -- n1 fence_ipmilan" in said
+        printed = shlex.split(re.search("volstore setup node (--join .*)", said)[1])
+        assert printed[2:] == ["--name", "n1", *storage]
+        assert "Plugin nas is healthy" in site.done(*site.node("fresh", *printed), on="fresh")

@@ -17,6 +17,7 @@ from volstore.api.common.filters import schema_of
 from volstore.api.common.paging import Order, answer, wanted
 from volstore.api.common.schemas import IDENTIFIER
 from volstore.api.common.views import View
+from volstore.api.health.dead_hosts import with_cures
 from volstore.api.health.server_hosts import NO_MAJORITY, holds_the_majority
 from volstore.api.health.views import ProblemView, problem_view
 from volstore.api.standbys import StandbyView, standby_view
@@ -107,7 +108,7 @@ def _still_there(state: State, node_id: str) -> str:
 def _why_no_holder(state: State, key: Key) -> str:
     rows = state.standbys.of_volume(*key)
     if not rows:
-        return "no host has a volstore run for the service: start its units"
+        return "no host runs the service's unit: repeat its volstore service install on its hosts"
     if all(row.obstacle for row in rows):
         whys = "; ".join(f"{node_name(state, row.node_id)}: {row.obstacle}" for row in rows[:3])
         return f"no standby can take the volumes ({whys})"
@@ -137,7 +138,7 @@ def service_view(state: State, servers: Sequence[http.ServerView], key: Key) -> 
         holder=users_in_words([user for claim in claims for user in users_behind(state, claim)]),
         namespace=key[0],
         other_volume_ids=list(service.others) if service is not None else [],
-        problems=[problem_view(problem) for problem in problems if not problem.is_notice],
+        problems=[problem_view(problem) for problem in with_cures(state, problems) if not problem.is_notice],
         standbys=[standby_view(state, standby) for standby in queue],
         state=condition,
         volume_id=key[1],

@@ -53,7 +53,12 @@ add_list(
 @output_options
 @reading
 def status(client: SyncClient, volume_id: str, form: Form) -> None:
-    """Show the state, the hosts and the problems of the service that uses VOLUME."""
+    """Show the state, the hosts and the problems of the service that uses VOLUME.
+
+    On a host that has the service's unit, this also shows the line that installs the service on another host.
+    """
+    from volstore.setup.run_unit import install_line
+
     with failing("reading the service"):
         found = client.get(_path(volume_id))
         if form.prints(found):
@@ -62,6 +67,8 @@ def status(client: SyncClient, volume_id: str, form: Form) -> None:
     shown = [(name, cell(found)) for name, cell in COLUMNS.items() if name != "Standbys"]
     more = [("Further volumes", ", ".join(found["OtherVolumeIDs"])), ("Waits for", found.get("WaitsFor"))]
     fields(shown + [(name, value) for name, value in more if value])
+    if line := install_line(found["Namespace"], found["VolumeID"]):
+        echo(f"\nTo install it on another host as it is here:\n  {line}")
     show_holders(read_overview(client, found["VolumeID"], found["Namespace"]))
     show_standbys(client, {"ID": found["VolumeID"], "Namespace": found["Namespace"]})
     for problem in problems:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -10,6 +11,7 @@ from typing import Any
 from volstore.cli_common.output import Failed
 from volstore.protocol import control_socket
 
+_SETTINGS, _USUAL_SOCKET = Path("/etc/volstore"), Path("/run/volstore/node.sock")
 _SILENT_SECONDS = 1.7
 """After so many seconds without an answer, the user is told that the node agent is silent. A working node agent says
 what a request waits for a little sooner."""
@@ -38,14 +40,24 @@ def ask(path: Path, request: dict[str, Any], *, tells: bool = False) -> Iterator
         raise Failed(f"Error: {error}") from None
     except OSError as error:
         raise NoAgent(
-            f"Error: no node agent answers at {path} ({error.strerror or error}): start it with "
-            "systemctl start volstore-node, or without systemd with volstore node run",
+            f"Error: no node agent answers at {path} ({error.strerror or error}): {_way_to_an_agent(path)}",
             broke_off=isinstance(error, ConnectionResetError),
         ) from None
     except ValueError:
         raise Failed(f"Error: the program at {path} is no node agent") from None
     if "Done" not in said:
         raise NoAgent("Error: the node agent broke off its answer; see its log, and repeat", broke_off=True)
+
+
+def _way_to_an_agent(path: Path) -> str:
+    """The unit can't start without its settings. A user who may not look for those gets the usual advice."""
+    is_server, is_node = (os.access(_SETTINGS / name, os.F_OK) for name in ("volstore.toml", "node.toml"))
+    if path == _USUAL_SOCKET and is_server and not is_node:
+        return (
+            "this host is a server, but no node. To make it a node, repeat `volstore setup server` with options for "
+            "storage, such as --replicated 50GiB"
+        )
+    return "start it with systemctl start volstore-node, or without systemd with volstore node run"
 
 
 def answer(path: Path, request: dict[str, Any]) -> Any:

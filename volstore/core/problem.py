@@ -21,6 +21,9 @@ NOTICE: Final = "notice"
 """A notice states a risk that the owner may have chosen. It changes no exit code."""
 IN_TEXT = ""
 """This stands for the cure of a kind whose check words a cure for each case, as a part of the problem's text."""
+OF_HOST = ""
+"""This stands for the cure of a kind that always follows from a dead host. No check says what to do with such a host,
+because `volstore/api/health/dead_hosts.py` does."""
 _NAMED = 3
 
 
@@ -55,7 +58,8 @@ class Problem(NamedTuple):
 
     `subject` tells problems of one kind apart where those IDs don't. `number` is how many volumes, or other things, the
     entry stands for. `stage_of` names another kind, if this is an earlier or later stage of that kind's trouble.
-    `server` is the name of the server that the problem is about.
+    `server` is the name of the server that the problem is about. `given_cure` takes the place of the kind's cure; only
+    `volstore/api/health/dead_hosts.py` sets it.
     """
 
     kind: str
@@ -68,6 +72,7 @@ class Problem(NamedTuple):
     number: int = 1
     stage_of: str = ""
     server: str = ""
+    given_cure: str | None = None
 
     @property
     def id(self) -> str:
@@ -86,6 +91,8 @@ class Problem(NamedTuple):
     @property
     def cure(self) -> str:
         """The declared cure with this problem's names in its commands, or "" if the text has the cure."""
+        if self.given_cure is not None:
+            return self.given_cure
         where = [] if self.namespace in ("", DEFAULT_NAMESPACE) else [f"--namespace={self.namespace}"]
         return KINDS[self.kind].cure.format(
             namespace=shlex.quote(f"--namespace={self.namespace or DEFAULT_NAMESPACE}"),

@@ -112,6 +112,16 @@ def fence_advice(state: State, id: str, joint: str = ", or, ") -> str:
     return f"{joint}if that host is off for good: {command_line('node fence', node_argument(state, id))}"
 
 
+def without_fence_advice(state: State, text: str, node_ids: Iterable[str]) -> str:
+    """Take out of a text what `for_people` has advised about these nodes, which are down."""
+    for id in node_ids if "node fence" in text else ():
+        if advice := fence_advice(state, id, ""):
+            text = re.sub(
+                rf"(?:: start it again|: start its agent)?(?:, or, |; ){re.escape(advice)}(?![\w.-])", "", text
+            )
+    return text
+
+
 def power_off_advice(state: State, id: str) -> str:
     """Say how to end a host that is still heard. Without a fence device, `--power-off` would be refused."""
     if id in state.failover.devices.rows:

@@ -25,7 +25,7 @@ from volstore.node.parts import COPIES_RETRY
 from volstore.node.plugins.plugins import Fingerprint, Plugin
 from volstore.node.registry import HEARTBEAT_SECONDS, NotKnown, Refused, Registry
 from volstore.node.work import RegistryUnavailable
-from volstore.protocol.plugin_properties import attribute_prefix
+from volstore.protocol.plugin_properties import attribute_prefix, socket_attribute
 
 FIRST_LOOK_SECONDS = 3.0
 """How long a newly started node agent waits for its plugins' fingerprints before it registers. Without them, the
@@ -169,6 +169,7 @@ class Registration:
         about = self._about()
         attributes = dict(about.get("Attributes", {}))
         for plugin in self._plugins():
+            attributes[socket_attribute(plugin.id)] = plugin.settings.socket
             if (seen := plugin.fingerprint) is None:
                 continue
             common = _common(plugin, seen)

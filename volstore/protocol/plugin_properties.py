@@ -19,7 +19,7 @@ has left, and answer with the finished disk or snapshot, or else with NOT_FOUND.
 INCONSISTENT = "volstore/inconsistent"
 """A volume's context has this key if the volume began as a copy during which files changed. The answer about a snapshot
 says the same in its field `inconsistent`."""
-_LONGEST_KEY = 256
+_LONGEST_KEY, _LONGEST_STORAGE = 256, 1000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,6 +46,9 @@ class Properties:
     """The bytes in a sector of this host's storage for copies, or 0 while that storage hasn't started."""
     thin_copies: bool = False
     """This host's copies take discards. A node agent that passes this on also obeys `Orders.checksums`."""
+    storage: str = ""
+    """What `volstore setup` was given for this host's storage, such as a size or an export. `volstore node replace`
+    prints it for the host's successor."""
 
     def texts(self, prefix: str) -> dict[str, str]:
         """Return the declared properties as entries of a manifest or of a node's attributes."""
@@ -70,11 +73,17 @@ def attribute_prefix(plugin_id: str) -> str:
     return f"csi.{plugin_id}.declares."
 
 
+def socket_attribute(plugin_id: str) -> str:
+    """This attribute of a node has the path of the plugin's socket."""
+    return f"csi.{plugin_id}.socket"
+
+
 def read(texts: Mapping[str, str], prefix: str, provider: str) -> Properties:
     """Read the properties of the driver `provider` from a manifest or from a node's attributes. A value that can't be
     read counts as not declared."""
     size, key = texts.get(f"{prefix}default_size", ""), texts.get(f"{prefix}host_key", "")
     address, sector = texts.get(f"{prefix}replicates_on", ""), texts.get(f"{prefix}sector_size", "")
+    storage = texts.get(f"{prefix}storage", "")
     declared = Properties(
         keeps_snapshots=texts.get(f"{prefix}keeps_snapshots") == "true",
         probes_storage=texts.get(f"{prefix}probes_storage") == "true",
@@ -84,6 +93,7 @@ def read(texts: Mapping[str, str], prefix: str, provider: str) -> Properties:
         default_size=int(size) if size.isascii() and size.isdecimal() and len(size) <= 18 else None,
         host_key=key if len(key) <= _LONGEST_KEY and key.isprintable() else "",
         replicates_on=address if len(address) <= _LONGEST_KEY and address.isprintable() else "",
+        storage=storage if len(storage) <= _LONGEST_STORAGE and storage.isprintable() else "",
         thin_copies=texts.get(f"{prefix}thin_copies") == "true",
         sector_size=int(sector) if address and sector.isascii() and sector.isdecimal() and len(sector) <= 9 else 0,
     )

@@ -10,6 +10,7 @@ import contextlib
 import dataclasses
 import errno
 import os
+import pwd
 import random
 import shlex
 import shutil
@@ -148,9 +149,17 @@ def _open_to_write(directory: Path) -> RealDisk:
     if not os.geteuid() and (user := directory.stat().st_uid):
         raise OfflineError(
             f"{directory} belongs to user {user}, and the server couldn't read root's files there: "
-            f"run this with sudo -u '#{user}'"
+            f"put `{_as_user(user)}` before this command"
         )
     return RealDisk(directory)
+
+
+def _as_user(uid: int) -> str:
+    """Debian installs no sudo by default, but only sudo takes a user who has no name, as that of a container."""
+    try:
+        return shlex.join(["runuser", "-u", pwd.getpwuid(uid).pw_name, "--"])
+    except KeyError:
+        return f"sudo -u '#{uid}'"
 
 
 def plan_recovery(directory: Path, key_file: Path | None = None) -> str:

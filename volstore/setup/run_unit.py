@@ -66,6 +66,40 @@ def _quoted(word: str) -> str:
     return '"' + _escaped(r"[\x00-\x1f\x7f]", inner) + '"'
 
 
+def _unquoted(word: str) -> str:
+    """Undo `_quoted`."""
+    if not word.startswith('"'):
+        return word
+    return re.sub(r"\\x(..)|[\\%$](.)", lambda found: found[2] or chr(int(found[1], 16)), word[1:-1])
+
+
+def _for_shell(word: str) -> str:
+    """Quote a word so that it stays on one line. A script's line breaks need the $'…' of bash."""
+    if word.isprintable():
+        return shlex.quote(word)
+    return (
+        "$'"
+        + "".join(each if each.isprintable() and each not in "\\'" else _escaped("(?s).", each) for each in word)
+        + "'"
+    )
+
+
+def install_line(namespace: str, volume: str) -> str:
+    """Return the shell's line that installs a service as this host has it, or "" unless `volstore service install` has
+    written its unit here. The unit may have been stopped, and it has the newest command line that was installed."""
+    try:
+        file = RunUnit(namespace, volume).file
+        text = file.read_text() if is_marked(file) else ""
+    except (Failed, OSError, ValueError):  # The name is too long for a unit, or the file can't be read.
+        return ""
+    directory, command = (re.search(rf"^{key}=(.*)", text, re.MULTILINE) for key in ("WorkingDirectory", "ExecStart"))
+    if directory is None or command is None:
+        return ""
+    words = [_unquoted(word) for word in re.findall(r'"(?:\\.|[^"\\])*"|[^ ]+', command[1])]
+    place = directory[1].replace("%%", "%").rstrip("/") or "/"
+    return f"cd {shlex.quote(place)} && volstore service install {' '.join(map(_for_shell, words[2:]))}"
+
+
 def own_file() -> Path | None:
     """Return the file of the unit from `volstore service install` in which this process runs, if there is one."""
     found = re.search(rf"/({RUN_PREFIX}[^/]+\.service)\b", cgroup_of(os.getpid()))

@@ -16,6 +16,7 @@ from volstore.api.health.metrics import families
 from volstore.api.health.report import MOST_SHOWN
 from volstore.core.attachments import problems as troubles
 from volstore.core.attachments.commands import FenceNode, ReportAttachments
+from volstore.core.attachments.problems import fence_helps
 from volstore.core.attachments.rows import TargetState, UnexpectedMount, VolumeState
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
@@ -178,10 +179,8 @@ def test_a_node_that_is_down_with_volumes_is_a_problem_until_it_is_fenced() -> N
     says(machine, error="an outdated report")
     machine.done(SetNodeStatus("n1", "down"))
     assert kinds(machine) == ["node-down"]
-    assert problems(machine.state, Flapping()) == [
-        "node n1 is down and keeps volume v: start it again, or, if that host is off for good: "
-        "volstore node fence -- n1"
-    ]
+    assert problems(machine.state, Flapping()) == ["node n1 is down and keeps volume v"]
+    assert fence_helps(machine.state, "n1")
     assert figures(machine, Flapping())["host_down_with_volumes"] == 1
     machine.done(FenceNode("n1", True))
     assert figures(machine, Flapping())["host_down_with_volumes"] == 0

@@ -97,8 +97,8 @@ async def test_a_dead_host_comes_first_with_its_effects_and_its_service(url, cli
     lines = await shown(cli)
     assert lines[:2] == ["1 problem, 5 notices:", "* host db-b is down"]
     assert any(line.startswith("* notice: no notifications are set up") for line in lines)
-    assert lines[2] == "If db-b is gone for good, run `volstore node replace -- db-b`."
-    assert lines[3].endswith("volstore node fence -- db-b")
+    assert lines[2].endswith("fence -- db-b`. If db-b is gone for good, run `volstore node replace -- db-b`.")
+    assert lines[3] == "- node db-b is down and keeps volume orders"
     assert lines[4] == "- the service on volume orders was on node db-b, which is down"
     assert "* notice: volume logs is abnormal on node db-a (up), says its plugin: it is on fire" in lines
     assert lines[lines.index("Host Server Node Volumes") + 1] == "db-b - down 1"
@@ -129,6 +129,7 @@ async def test_after_a_failover_the_first_line_says_where_the_services_run(url, 
     piped = await cli("status")
     assert piped.stderr.startswith("Services pg, shop now run on host b, after a failover.\n")
     assert (piped.code, len(piped.stdout.splitlines())) == (0, 5)
+    assert (await cli("operator", "health")).stderr.count("`volstore node replace -- a`") == 1
     monkeypatch.setattr("volstore.api.volumes.safety.INCIDENT_DAYS", 0)
     assert "after a failover" not in (await cli("status")).stderr
 

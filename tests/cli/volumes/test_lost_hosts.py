@@ -94,6 +94,7 @@ class Owner:
 
 @pytest.fixture
 def owner(serve, cli, monkeypatch):
+    monkeypatch.setattr("volstore.api.volumes.safety.INCIDENT_DAYS", 10**5)  # The played clock is in the past.
     monkeypatch.setattr("volstore.client.client.HELD", 0.1)  # The played hosts wake no blocking query.
     return Owner(serve, cli)
 
@@ -101,8 +102,9 @@ def owner(serve, cli, monkeypatch):
 async def test_one_lost_host_takes_four_commands_and_its_successor_gets_the_copy(owner):
     machine = troubles.dies(owner.machine, "a", "b")
     ask(machine, "b", TAKE_OVER, PARTED)
-    await owner.follows("node replace")
+    assert "run this on b:\n  volstore service status -- v\n" in (await owner.follows("node replace")).stdout
     owner.sets_up("a")
+    assert "(`volstore service status -- v` on b shows that line)" in await owner.status()
     await owner.installs("a")
     await owner.follows("volume copy replace")
     assert (len(owner.typed), owner.hosts_of_copies()) == (4, ["b", "new-a"])
@@ -117,9 +119,9 @@ async def test_both_lost_hosts_take_ten_commands_and_nothing_is_deleted_for_the_
     owner.recovers()
     owner.loses("a", "b")
     report(machine, "c")
-    assert "restore the last backup with `volstore volume revert --from-backup=v -- v`" in await owner.status()
+    assert "revert" not in await owner.status()
     assert "b may have the last good copy of v" in (await owner.follows("node replace")).stderr
-    assert "first set up new hosts with the line that `volstore setup token create" in await owner.status()
+    assert "first set up fresh hosts with storage, by the lines that the replacement" in await owner.status()
     for name in "ab":
         owner.sets_up(name)
     for name in "ab":
@@ -195,6 +197,7 @@ def test_a_silent_server_is_offered_for_replacement_unless_its_node_is_up():
     silent = [Problem(SERVER, "", subject=f"{name}/silent") for name in ("c", "forgotten")]
     assert [cause.cure for cause in causes_of(troubles.healthy().state, silent)] == [
         "",
+        "Start forgotten again, or volstore's units there. "
         "If forgotten is gone for good, run `volstore node replace -- forgotten`.",
     ]
 
@@ -218,3 +221,13 @@ def test_only_a_dead_and_fenced_node_leaves_with_a_last_copy_which_counts_again_
     machine.done(RemoveLostNode("a"))
     machine.done(host("a"))
     assert pair(machine) == before
+
+
+async def test_after_a_recovery_no_host_is_said_to_run_the_service_before_it_has_reported(owner):
+    machine = troubles.dies(owner.machine, "a", "b")
+    ask(machine, "b", TAKE_OVER, PARTED)
+    machine.done(ClaimVolume(*KEY, "b", WRITE))
+    report(machine, "b", "b", staged=True)
+    assert "on host b, after a failover" in await owner.status()
+    owner.recovers()
+    assert "after a failover" not in await owner.status()

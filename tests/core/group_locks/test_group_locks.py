@@ -10,6 +10,7 @@ from tests.core.failover import backup, restore
 from tests.core.machine import Machine
 from tests.problems import of_registry
 from volstore.core.attachments.commands import FenceNode
+from volstore.core.attachments.problems import fence_helps
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.core.group_locks.commands import MOST_ON_NODE, DrawTicket, ReturnTicket
 from volstore.core.group_locks.problems import LOCK_STUCK, obstacle
@@ -74,7 +75,8 @@ def test_neither_time_nor_silence_nor_a_report_of_another_boot_hands_the_turn_on
     machine.pass_(3600)
     machine.done(ReturnTicket("b", "a-g"))
     assert holders(machine) == "a"
-    assert stuck(machine).endswith("if that host is off for good: volstore node fence -- a")
+    assert stuck(machine).startswith("node a is down and has the turn")
+    assert fence_helps(machine.state, "a")
 
 
 def test_the_holder_cannot_be_purged_until_its_fence_has_handed_the_turn_on():

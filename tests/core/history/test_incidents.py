@@ -75,7 +75,11 @@ def test_a_failover_is_still_told_after_its_host_was_removed():
     machine.done(claim("b"))
     machine.done(FenceNode("a", on=True))
     machine.done(RemoveLostNode("a"))
-    assert told(machine)[-1].text.startswith("failed over from the removed node a to host b")
+    assert told(machine)[-1].text.startswith("failed over from the former host a to host b")
+    machine.done(SetNodeStatus("b", "down"))
+    machine.done(FenceNode("b", on=True))
+    machine.done(RemoveLostNode("b"))
+    assert any("from the former host a to the former host b," in incident.text for incident in told(machine))
 
 
 def test_a_failover_is_told_beside_the_summary_that_earlier_releases_gave():

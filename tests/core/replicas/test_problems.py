@@ -7,14 +7,17 @@ import pytest
 from tests.core.attachments.helpers import report
 from tests.core.replicas import troubles
 from tests.core.replicas.cluster import DISK, KEY, pair, sees
-from tests.problems import of_registry, of_volume, seen
+from tests.problems import details, of_registry, of_volume, seen
 from volstore.api.health.metrics import families
 from volstore.api.operator.causes import causes_of
 from volstore.core.attachments.commands import FenceNode
+from volstore.core.backups.commands import ConfirmNodes
+from volstore.core.backups.restored import unchecked
 from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import WRITE
 from volstore.core.failover.commands import SetFailover
 from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.nodes.removal import RemoveLostNode
 from volstore.core.problem import Problem
 from volstore.core.replicas import cures, problems
 from volstore.core.replicas.commands import ReplaceCopy, UseCopy
@@ -27,9 +30,9 @@ from volstore.plugins.replicated.names import names_of
 ONE, NONE = [problems.ONE_COPY], [problems.NO_COPY]
 CASES = {
     "healthy": (troubles.healthy, "current current", [], ""),
-    "dead peer": (troubles.dead_peer, "current away:replace", ONE, "`volstore volume copy replace -- v b`"),
-    "dead holder": (troubles.dead_holder, "away current", ONE, "service can start on b. After that"),
-    "taken over": (troubles.taken_over, "away:replace current", ONE, "Start that host again"),
+    "dead peer": (troubles.dead_peer, "current away:replace", ONE, "because its host is down"),
+    "dead holder": (troubles.dead_holder, "away current", ONE, "service can start on b"),
+    "taken over": (troubles.taken_over, "away:replace current", ONE, "because its host is down"),
     "starting": (troubles.peer_is_back, "current away", ONE, "hasn't started it yet"),
     "old copy behind a broken link": (partial(troubles.peer_is_back, disk="UpToDate"), "current away", ONE, "TCP port"),
     "new disk": (partial(troubles.peer_is_back, fault="disk-lost"), "current away:replace", ONE, "To get a second"),
@@ -37,7 +40,7 @@ CASES = {
     "holder's disk": (troubles.holder_without_disk, "away current", ONE, "first let the volume move to b"),
     "catching up": (troubles.catching_up, "current catching-up", ONE, "the copy on b is catching up (40%)"),
     "dead source": (troubles.source_is_dead, "away away", NONE, "only a backup has the data"),
-    "older copy": (troubles.only_the_older_copy, "away away:use", NONE, "then `volstore volume copy use -- v b`"),
+    "older copy": (troubles.only_the_older_copy, "away away:use", NONE, "may lack writes, and waits"),
     "unused and apart": (troubles.unused_and_apart, "away away", ONE, "a (address-of-a) and b (address-of-b)"),
     "split": (troubles.split_brain, "away:use away:use", ["split-brain"], "use -- v a` or `volstore volume"),
     "frozen": (partial(troubles.holder_says, frozen=True), "current away", [*ONE, "volume-frozen"], "holds all reads"),
@@ -53,7 +56,7 @@ CASES = {
         lambda: troubles.dies(troubles.in_doubt(), "b", "a"),
         "away:use away",
         ["copies-in-doubt"],
-        "`volstore node fence -- b` once that host is off, then `volstore volume copy use -- v a`",
+        "b hasn't said yet",
     ),
     "new with a dead host": (lambda: troubles.dies(troubles.new(), "b", "a"), "away away:replace", NONE, "still empty"),
 }
@@ -72,6 +75,14 @@ def found(machine, later=0):
     return list(problems.of_all(machine.state, machine.clock + later * 10**9))
 
 
+def replaces(machine, node):
+    """Do what `volstore node replace` does."""
+    machine.done(FenceNode(node, True, force=True))
+    if unchecked(machine.state):
+        machine.done(ConfirmNodes())
+    machine.done(RemoveLostNode(node))
+
+
 def all_texts(machine):
     state, now = machine.state, machine.clock
     return "\n".join(one.text for one in (*of_registry(state, now), *of_volume(state, machine.volume("v"), now)))
@@ -86,14 +97,15 @@ def test_each_trouble_is_shown_with_a_cure_that_the_servers_accept(make, states,
     assert list(problems.of_one(machine.state, machine.volume("v"), machine.clock)) == found(machine)
     assert words in text
     assert ("a power cut can lose the last synced writes" in text) == (make is troubles.holder_without_disk)
-    assert ("copy use" in text) == (":use" in states)
-    assert ("copy replace" in text) == (
-        ":replace" in states or make in (troubles.dead_holder, troubles.holder_without_disk)
-    )
+    # A dead host has a cure of its own, and the commands for its copies follow that.
+    is_dead = any(node.status == "down" for node in machine.state.nodes())
+    assert ("copy use" in text) == (":use" in states and not is_dead)
+    assert ("copy replace" in text) == ((":replace" in states and not is_dead) or make is troubles.holder_without_disk)
     for node, other in ("ab", "ba"):
         machine = make()
-        if f"node fence -- {other}" in text:
-            machine.done(FenceNode(other, True, force=True))
+        if is_dead and copies[node][1]:
+            replaces(machine, other if copies[node][1] == cures.USE else node)
+            assert f"`volstore volume copy {copies[node][1]} -- v {node}`" in all_texts(machine)
         if copies[node][1] == cures.USE:
             machine.done(UseCopy(*DISK, node, pair(machine).epoch))
         if copies[node][1] == cures.REPLACE:
@@ -123,14 +135,14 @@ def test_manual_failover_waits_for_a_fence():
     machine = troubles.dead_holder()
     machine.done(SetFailover(*KEY, "manual"))
     assert "node a is down and keeps volume v" in all_texts(machine)
-    assert "run `volstore node fence -- a` once that host is off" in found(machine)[0][1]
+    assert "run `volstore node fence -- a`" in causes_of(machine.state, details(machine.state))[0].cure
 
 
 def test_a_host_whose_drbd_still_answers_may_only_lack_its_node_agent():
     machine = troubles.healthy()
     machine.done(SetNodeStatus("b", "down"))
     assert judged(machine)["b"] == ("away", "")
-    assert "Start that host or its node agent again" in found(machine)[0][1]
+    assert "or volstore's units there" in causes_of(machine.state, found(machine))[0].cure
 
 
 def test_a_new_volume_is_no_alarm_unless_its_copies_never_meet():
@@ -175,10 +187,11 @@ def test_a_dead_host_is_one_problem_and_the_metrics_count_its_volumes():
     machine = troubles.many_on_a_dead_host(50)
     (problem,) = of_registry(machine.state, machine.clock)
     assert problem.text.startswith("50 volumes (v00, v01, v02 and 47 more) have only one good copy: the copy on b")
-    assert "-- v01 b` and `volstore volume copy replace -- v02 b` (and likewise" in problem.text
     assert metrics(machine) == dict.fromkeys(
         ("volstore_volumes_one_copy", "volstore_copies a current", "volstore_copies b away"), 50
     )
+    replaces(machine, "b")
+    assert "-- v01 b` and `volstore volume copy replace -- v02 b` (and likewise" in found(machine)[0].text
 
 
 def test_the_metrics_have_progress_and_the_worse_troubles():

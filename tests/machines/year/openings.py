@@ -15,7 +15,7 @@ from tests.machines.disks import FAULTS
 from tests.machines.replicas import LVM
 from tests.machines.three_hosts import LOAD_IMAGES, SAVE_IMAGES
 from tests.machines.year import laws, upkeep
-from tests.machines.year.beginning import HOSTS_OF, SERVICES, prepare_host, storage_of
+from tests.machines.year.beginning import HOSTS_OF, SERVICES, prepare_host
 
 _TUNNEL = "/etc/wireguard/copies.conf"
 
@@ -97,7 +97,7 @@ def _dies_for_good(site, host):
     host.own_disk.erase()
     prepare_host(host, package.of_checkout())
     host.write(_TUNNEL, tunnel, "600")
-    host.sh(f"systemctl enable --now wg-quick@copies; {LOAD_IMAGES}; {joining} {storage_of(host)} --reset-on-failure")
+    host.sh(f"systemctl enable --now wg-quick@copies; {LOAD_IMAGES}; {joining}")
     for service in (service for service, names in HOSTS_OF.items() if host.name in names):
         upkeep.install_service(site, host, service)
     for volume in volumes:

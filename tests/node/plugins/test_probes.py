@@ -74,3 +74,22 @@ async def test_a_plugin_is_asked_until_it_knows_its_sector_size_and_stays_health
         watching = tasks.create_task(plugin.watch())
         assert [await changes.get(), await changes.get()] == [("", 0), ("", 4096)]
         watching.cancel()
+
+
+class GrowsItsPool(StartsItsPoolLate):
+    async def call(self, name, request, *, timeout_seconds):
+        answer = await super().call(name, request, timeout_seconds=timeout_seconds)
+        if name == "GetPluginInfo":
+            answer["manifest"] |= {"volstore.sector_size": "512", "volstore.storage": f"{1 + (self.asked > 2)}GiB"}
+        return answer
+
+
+async def test_a_pool_that_has_grown_without_a_restart_is_reported_with_its_new_size(monkeypatch):
+    monkeypatch.setattr(plugins, "PROBE_SECONDS", 0.001)
+    changes = asyncio.Queue()
+    plugin = Plugin("p", PluginSettings("/nowhere.sock"), lambda _: changes.put_nowait(plugin.fingerprint.properties))
+    plugin.driver = GrowsItsPool("democratic")
+    async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
+        watching = tasks.create_task(plugin.watch())
+        assert [(await changes.get()).storage for _ in range(2)] == ["1GiB", "2GiB"]
+        watching.cancel()

@@ -34,6 +34,14 @@ async def test_only_gotify_gets_a_priority_at_which_its_app_rings():
     assert [message.get("priority") for message in receiver.messages] == [5, None]
 
 
+async def test_only_telegram_is_told_that_the_text_is_escaped():
+    async with receiving() as receiver:
+        for path in ("/botX/sendMessage?chat_id=1", "/services/x"):
+            assert await delivery.post(receiver.url + path, MESSAGE._replace(text="a && <b>")) == ""
+    assert [message.get("parse_mode") for message in receiver.messages] == ["HTML", None]
+    assert receiver.messages[0]["text"].endswith("a &amp;&amp; &lt;b&gt;")
+
+
 async def test_no_failure_shows_the_url(monkeypatch):
     async with receiving() as receiver:
         receiver.status = 404

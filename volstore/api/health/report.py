@@ -9,8 +9,9 @@ from functools import partial
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import View
 from volstore.api.health.checks import Seen, is_detail, of_cluster, of_volume
+from volstore.api.health.dead_hosts import as_facts, dead_node_behind_all, with_cures
 from volstore.api.health.views import ProblemView, problem_view
-from volstore.api.operator.causes import CauseView, causes_of, dead_node_behind_all
+from volstore.api.operator.causes import CauseView, causes_of
 from volstore.api.operator.cluster_admin import ServerStatus
 from volstore.api.operator.health import SERVER, judge
 from volstore.core.problem import Problem
@@ -47,7 +48,7 @@ class ClusterHealthView(View):
 
 
 def health_view(seen: Seen) -> ClusterHealthView:
-    found = limited(seen.state, of_cluster(seen))
+    found = as_facts(seen.state, limited(seen.state, of_cluster(seen)))
     details = list(filter(is_detail, found))
     return ClusterHealthView(
         causes=causes_of(seen.state, details),
@@ -94,7 +95,7 @@ def _problems(call: http.Call, id: str, state: State) -> list[ProblemView]:
     )
     with_notices = call.query.flag("notices")
     found = [problem for problem in of_volume(seen, volume) if with_notices or is_detail(problem)]
-    return [problem_view(problem) for problem in found[:MOST_SHOWN]]
+    return [problem_view(problem) for problem in with_cures(state, found[:MOST_SHOWN])]
 
 
 READ = http.Read(

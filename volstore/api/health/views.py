@@ -9,7 +9,8 @@ from volstore.core.problem import KINDS, Problem
 class ProblemView(View):
     """One problem or notice, as `Weight` says. `Text` describes it for people, and `Kind` is a code for programs.
 
-    `Cure` says what to do, and is empty if `Text` says that. `ID` stays the same while the trouble lasts, and entries
+    `Cure` says what to do, and is empty if `Text` says that. The problems of a dead host have one cure together, which
+    stands with their cause, or else with the first of them. `ID` stays the same while the trouble lasts, and entries
     about the same trouble share it. The other IDs name what the entry is about, and are empty where they don't apply.
     `Count` is the number of volumes, or of other things, that the entry stands for.
     """

@@ -38,6 +38,7 @@ from volstore.core.volume_backups.commands import (
     MoveByCopy,
     RevertToBackup,
 )
+from volstore.core.volume_backups.problems import with_cause
 from volstore.core.volume_backups.rows import Plan, Repository, Saved
 from volstore.http import toolkit as http
 
@@ -130,7 +131,14 @@ def _key(call: http.Call) -> tuple[str, str]:
 
 
 async def _back_up(call: http.Call) -> http.Reply:
-    return await _answer(call, Waiting(call), await http.commit(call, BackUpVolume(*_key(call))))
+    waiting = Waiting(call)
+    try:
+        done = await http.commit(call, BackUpVolume(*_key(call)))
+    except ApiError as error:
+        if error.status == 409:
+            error.text = with_cause(call.service.registry.state, _key(call), error.text)
+        raise
+    return await _answer(call, waiting, done)
 
 
 async def _check(call: http.Call) -> http.Reply:

@@ -63,13 +63,16 @@ class CountSafety(http.AtOnce):
         namespaces = None if wanted is None else frozenset(wanted)
         counts, time_slice, now = SafetyView(0, 0, [], 0, 0, 0, 0, 0), TimeSlice(), time.time_ns()
         since, moved = now - INCIDENT_DAYS * 86400 * 10**9, dict[tuple[str, str], list[str]]()
+        unheard = set(state.attachments.unheard())
         for key in service_keys(state):
             if namespaces is None or key[0] in namespaces:
                 service = service_view(state, self._servers, key)
                 counts.services += 1
                 counts.running += service.state == "running"
                 counts.can_fail_over += not service.why_no_failover
-                if (holder := holder_of(state, key)) and came_by_failover(state, key, holder.node_id, since):
+                holder = holder_of(state, key)
+                # After a recovery, a dead holder still counts as up for a while, but it hasn't reported.
+                if holder and holder.node_id not in unheard and came_by_failover(state, key, holder.node_id, since):
                     moved.setdefault((host_name(state, holder.node_id), service.state), []).append(label(key))
                 await time_slice.share()
         counts.failed_over = [_failed_over(*place, names) for place, names in sorted(moved.items())]

@@ -182,6 +182,7 @@ def _why_waiting(client: SyncClient, volume_id: str, rows: list[dict[str, Any]],
     # A service that has run nowhere for a while has a problem without a node, which says how to free the volume.
     overdue = [problem for problem in problems if (problem["Kind"], problem["NodeID"]) == ("service-down", "")]
     if causes or overdue:
-        return "\n".join(problem["Text"] for problem in causes[:1] + overdue)
+        shown = causes[:1] + overdue
+        return "\n".join(filter(None, (problem.get(field) for field in ("Text", "Cure") for problem in shown)))
     holder = next((row["NodeName"] for row in rows if row["NodeID"] == target["HolderID"]), target["HolderID"])
     return f"node {holder} hasn't stopped the service and unmounted the volume yet"

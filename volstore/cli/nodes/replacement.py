@@ -12,13 +12,14 @@ from dataclasses import dataclass
 
 import click
 
-from volstore.cli.nodes import removal
+from volstore.cli.nodes import removal, successors
 from volstore.cli.nodes.fences import MUST_BE_RESET, confirm
 from volstore.cli.volumes import copy_states
 from volstore.cli_common.arguments import SingleDash, connected
 from volstore.cli_common.drawn_secrets import with_new_secret
 from volstore.cli_common.output import Failed, NotFound, complain, echo, failing
 from volstore.client import ClientError, HttpError, SyncClient, segment
+from volstore.common.text import printable
 from volstore.protocol.join_token import TTLS
 from volstore.setup.members import end_token, remove_member
 
@@ -56,11 +57,13 @@ class _Host:
 def replace(client: SyncClient, names: tuple[str, ...], hosts_checked: bool, yes: bool) -> None:
     """Retire hosts that are OFF and gone for good, and print the lines by which fresh hosts join under their names.
 
-    Each host is fenced, and its node and its server are removed with their tokens. As with `volstore node fence`, two
-    hosts may write to one disk if the host still runs. The command is refused for a host that answers.
+    Each host is fenced, and its node and its server are removed with their tokens and the fence device. As with
+    `volstore node fence`, two hosts may write to one disk if the host still runs. The command is refused for a host
+    that answers.
 
-    No volume is deleted. `volstore status` then says how each volume gets its second copy, or its backup. The printed
-    lines have a join token, so treat them as a secret.
+    The printed lines have the lost host's options for storage, and say how to install its services. They have a join
+    token, so treat them as a secret. No volume is deleted. `volstore status` then says how each volume gets its second
+    copy, or its backup.
     """
     with failing("replacing the host"):
         try:
@@ -74,6 +77,9 @@ def replace(client: SyncClient, names: tuple[str, ...], hosts_checked: bool, yes
         for host, volumes in last_copies.items():
             if volumes:
                 complain(f"Warning: {host.name} may have the last good copy of {volumes}")
+        fresh = {host: _successor(client, host) for host in hosts}
+        for host in (host for host in hosts if fresh[host].has_fence_device):
+            complain(f"Warning: this drops the fence device of {host.name}, with its options and passwords")
         confirm(f"{MUST_BE_RESET}\nIs that certain for {' and '.join(host.name for host in hosts)}?", yes)
         for host in hosts:  # A detach may wait for another of these hosts, so all are fenced first.
             _fence(client, host)
@@ -82,7 +88,7 @@ def replace(client: SyncClient, names: tuple[str, ...], hosts_checked: bool, yes
         for host in hosts:
             _retire(client, host, has_last_copies=bool(last_copies[host]))
     removal.warn_of_certificates(client, [host.name for host in hosts if host.is_server])
-    _invite(client, hosts)
+    _invite(client, fresh)
 
 
 def _find(client: SyncClient, given: str) -> _Host:
@@ -115,6 +121,10 @@ def _wait_until_down(client: SyncClient, host: _Host) -> None:
             complain(f"Waiting: the node {host.name} doesn't count as down yet")
             has_said = True
         time.sleep(_LOOK_EVERY)
+
+
+def _successor(client: SyncClient, host: _Host) -> successors.Successor:
+    return successors.of_node(client, host.node_id, host.name) if host.is_listed else successors.of_unknown_node()
 
 
 def _last_copies(client: SyncClient, host: _Host) -> str:
@@ -164,19 +174,24 @@ def _retire(client: SyncClient, host: _Host, *, has_last_copies: bool) -> None:
         end_token(client, accessor_id)
 
 
-def _invite(client: SyncClient, hosts: list[_Host]) -> None:
-    """A cluster without access control or HTTPS has no join tokens, and its hosts are retired all the same."""
+def _invite(client: SyncClient, hosts: dict[_Host, successors.Successor]) -> None:
+    """A cluster without access control or HTTPS has no join tokens, and its hosts are retired all the same. The lines
+    are printed without a token too, because the cluster has just forgotten what they say."""
     tokens: dict[str, str] = {}
-    for host in hosts:
+    for host, successor in hosts.items():
         role = "server" if host.is_server else "node"
         if role not in tokens:
             try:
                 tokens[role] = with_new_secret(client, "/v1/join/token", {"Role": role, "TTL": TTLS[role]})["Token"]
             except ClientError as error:
                 complain(f"Warning: no join token was made: {error}")
-                return
-        line = f"volstore setup {role} --join {tokens[role]} --name {shlex.quote(host.name)}"
-        echo(f"\nOn the fresh host {host.name}, within {TTLS[role]}:\n  {line}")
-    if any(host.node_id for host in hosts):
-        echo("\nAdd the options for storage that the lost host had, such as --replicated 50GiB --reset-on-failure.")
-    echo("Afterwards, `volstore status` names each further step.")
+                tokens[role] = "TOKEN"
+        line = shlex.join(["volstore", "setup", role, "--join", tokens[role], "--name", host.name, *successor.options])
+        echo()
+        for text in (
+            f"On the fresh host {host.name}, within {TTLS[role]}:\n  {line}",
+            *successor.remarks,
+            *successor.steps,
+        ):
+            echo("\n".join(map(printable, text.split("\n"))))
+    echo("\nAfterwards, `volstore status` names each further step.")

@@ -112,6 +112,9 @@ def _show_health(found: dict[str, Any], causes: Sequence[dict[str, Any]]) -> Non
             echo(f"* {printable(problem)}")
         if cure:  # The cures go to stderr, because scripts take the rest of stdout for the list of problems.
             complain(printable(cure))
+    for cure in dict.fromkeys(cause.get("Cure") for cause in causes_in(found) if cause.get("Kind") == "host-down"):
+        if cure:
+            complain(printable(cure))
 
 
 def _all_clear(spare: int) -> str:

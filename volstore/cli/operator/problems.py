@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -10,8 +9,6 @@ from volstore.cli_common.output import echo
 from volstore.common.text import printable, without_node_ids
 
 MOST_EFFECTS = 4
-_SAME_ADVICE = re.compile(r": start that host again, or, if that host is off for good: .*")
-"""Each service of a dead host repeats the advice that the problem of its node gives."""
 
 Row = dict[str, Any]
 
@@ -59,11 +56,9 @@ def _with_cures(entries: Sequence[Row]) -> Iterator[tuple[Row, str]]:
 
 def _folded(entries: Sequence[Row]) -> list[Row]:
     """What concerns data comes before what concerns servers. Many entries of the same kind become one."""
-    has_advice = any(entry.get("Kind") == "node-down" for entry in entries)
     by_kind: dict[str, list[Row]] = {}
     for entry in sorted(entries, key=lambda entry: entry.get("Kind") == "server"):
-        text = _SAME_ADVICE.sub("", entry["Text"]) if has_advice else entry["Text"]
-        by_kind.setdefault(entry.get("Kind") or text, []).append(entry | {"Text": text})
+        by_kind.setdefault(entry.get("Kind") or entry["Text"], []).append(entry)
     found = []
     for kind, alike in by_kind.items():
         if kind != "server" and len(alike) > MOST_EFFECTS:

@@ -23,7 +23,7 @@ from volstore.core.host_volumes.rows import UNAVAILABLE, HostVolume
 from volstore.core.lifecycle.problems import OPERATION_FAILS
 from volstore.core.nodes.plugins import needs_no_nodes
 from volstore.core.nodes.rows import Plugin
-from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
+from volstore.core.problem import IN_TEXT, NOTICE, OF_HOST, PROBLEM, Problem, declare, label
 from volstore.core.replicas.cures import fence_frees, has_lost_both_hosts
 from volstore.core.standbys.problems import is_being_stopped
 from volstore.core.standbys.rows import WAITING
@@ -31,7 +31,7 @@ from volstore.core.standbys.states import desired_state
 from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
-from volstore.core.wording import fence_advice, for_people, node_argument, node_name
+from volstore.core.wording import for_people, node_name
 from volstore.protocol import phrases
 from volstore.protocol.service_states import RUNNING
 
@@ -46,20 +46,9 @@ _SHOWN = 300
 _NAMED = 3
 """How many volumes or standbys one problem names."""
 
-NODE_DOWN = declare("node-down", PROBLEM, "A node is down and still has volumes.", IN_TEXT)
-NODE_SILENT = declare(
-    "node-silent",
-    PROBLEM,
-    "A host that keeps no volume has been down for a minute.",
-    "Start that host and its node agent. If the host shall stay off, run `volstore node drain {node}`, or, if it is"
-    " gone for good, `volstore node remove {node}`.",
-)
-NODE_OFF = declare(
-    "node-off",
-    NOTICE,
-    "A host that is drained or fenced is down.",
-    "If that host is gone for good, run `volstore node remove {node}`.",
-)
+NODE_DOWN = declare("node-down", PROBLEM, "A node is down and still has volumes.", OF_HOST)
+NODE_SILENT = declare("node-silent", PROBLEM, "A host that keeps no volume has been down for a minute.", OF_HOST)
+NODE_OFF = declare("node-off", NOTICE, "A host that is drained or fenced is down.", OF_HOST)
 NODE_UNCHECKED = declare("node-unchecked", PROBLEM, "Nodes must be checked after a recovery.", IN_TEXT)
 NODE_MOUNTS = declare(
     "node-mounts", PROBLEM, "A node has mounts that the registry doesn't list, or that a fence took.", IN_TEXT
@@ -203,6 +192,20 @@ def is_lost(state: State, node_id: str) -> bool:
     return node is not None and node.status == "down" and not (host is not None and host.fenced)
 
 
+def fence_helps(state: State, node_id: str) -> bool:
+    """Whether the node is down, and something waits until it returns or is fenced. Where hosts have fence devices,
+    each silent host brings the next fence closer to being held back."""
+    host = state.attachments.host(node_id)
+    if host is None or not is_lost(state, node_id):
+        return False
+    return (
+        any(fence_frees(state, key, node_id) for row in state.attachments.on_node(node_id) for key in row.volumes)
+        or any(ticket.node_id == node_id and ticket.granted for ticket in state.tickets)
+        or node_id in state.attachments.unheard()
+        or bool(host.unexpected or state.failover.devices)
+    )
+
+
 def _held_by(state: State, node_id: str) -> list[Key]:
     """Return the volumes that the node claims or has attached, and its host volumes. Replicated volumes count only if
     they wait for a fence."""
@@ -227,14 +230,15 @@ def _unreachable(state: State, volumes: Iterable[Volume]) -> Iterator[Problem]:
 
 
 def _node_down(state: State, id: str, held: Sequence[Key]) -> Problem:
-    volumes = _some_volumes(held)
-    if state.attachments.on_node(id):
-        remedy = fence_advice(state, id)
-    elif state.volumes_claimed_on(id):
-        remedy = ", or, if that host is off for good, free what it claims with volstore volume detach"
+    text = f"node {node_name(state, id)} is down and keeps {_some_volumes(held)}"
+    if state.attachments.host(id) is not None:
+        return Problem(NODE_DOWN, text, id)
+    # A scheduler's node has no node agent, so it can be neither fenced nor replaced.
+    if state.volumes_claimed_on(id):
+        remedy = "is off for good, free what it claims with volstore volume detach"
     else:
-        remedy = ", or, if that host is gone for good, forget its host volumes with volstore volume delete --force"
-    return Problem(NODE_DOWN, f"node {node_name(state, id)} is down and keeps {volumes}: start it again{remedy}", id)
+        remedy = "is gone for good, forget its host volumes with volstore volume delete --force"
+    return Problem(NODE_DOWN, f"{text}: start it again, or, if that host {remedy}", id)
 
 
 def _of_plugin(state: State, plugin: Plugin) -> Iterator[Problem]:
@@ -296,11 +300,10 @@ def of_hosts(state: State) -> Iterator[Problem]:
             text = for_people(state, f"node {host.id} has {len(unexpected)} mounts") + (
                 f" that the registry doesn't list, as {first.external_id or first.path}: {_way_to_list(state, first)}"
             )
-            yield Problem(NODE_MOUNTS, text + fence_advice(state, host.id), host.id)
+            yield Problem(NODE_MOUNTS, text, host.id)
         if host.revoked and host.fenced and (node := state.node(host.id)) is not None and node.status == "down":
             text = f"node {node_name(state, host.id)} is down and fenced, so other nodes may have its volumes"
-            remove = command_line("node remove", node_argument(state, host.id))
-            yield Problem(NODE_MOUNTS, f"{text}: start that host again, or, if it is gone for good: {remove}", host.id)
+            yield Problem(NODE_MOUNTS, text, host.id)
         elif taken := [row for row in host.revoked if state.replicas.get((row.plugin_id, row.external_id)) is None]:
             # A replicated volume moves without a fence, and its problem says that the old holder's copy is away.
             text = f"node {host.id} hasn't given up {len(taken)} volumes that a fence took from it"

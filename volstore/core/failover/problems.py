@@ -19,7 +19,7 @@ from volstore.core.nodes.executors import can_call
 from volstore.core.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
-from volstore.core.wording import fence_advice, for_people, power_off_advice
+from volstore.core.wording import for_people, power_off_advice
 
 FAILOVER_PAUSED = declare("failover-paused", PROBLEM, "Automatic failover is paused.", IN_TEXT)
 FAILOVER_BLOCKED = declare("failover-blocked", PROBLEM, "Services wait for a fence that is held back.", IN_TEXT)
@@ -37,7 +37,7 @@ def of_failover(state: State) -> Iterator[Problem]:
         volumes = needing_a_fence(state, id)
         if _is_due(state, id) and (why := _why_not_fenced(state, id)):
             text = f"node {id} isn't fenced, and its services wait: {why}"
-            yield Problem(FAILOVER_BLOCKED, for_people(state, text) + fence_advice(state, id, "; "), id)
+            yield Problem(FAILOVER_BLOCKED, for_people(state, text), id)
         elif volumes and (why := _would_fail(state, id, volumes)):
             yield Problem(FENCE_DEVICE, for_people(state, f"node {id} {why}"), id)
     for id, text in (*_next_failure(state), *_agent_problems(state)):
@@ -108,7 +108,7 @@ def _next_failure(state: State) -> Iterator[tuple[str, str]]:
     why = too_many_silent(len(idle) + 1, len(hosts))
     if why and any(not brakes.is_down(state, id) and needing_a_fence(state, id) for id in hosts):
         text = f"the next node that fails wouldn't be fenced: with it, {why}; node {idle[0]} counts"
-        yield idle[0], text + fence_advice(state, idle[0], "; ")
+        yield idle[0], text
 
 
 def _agent_problems(state: State) -> Iterator[tuple[str, str]]:

@@ -6,6 +6,7 @@ failover isn't stored. It is read from the changes before a claim, so it is also
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from itertools import takewhile
 from operator import attrgetter
@@ -32,6 +33,8 @@ _TAKEN_AWAY = {
     changes.TAKEN_OVER: "was down, and the other copy took over",
 }
 """The causes by which a host loses a volume that it hasn't given up, with what happened to the host."""
+_FAILED_HOST = re.compile(r"host (\S+?)(?:, which had the volume,| restarted )|its service failed on host ([^\s:]+)")
+"""This reads the texts of failures.py, which are stored and so never change."""
 LONGEST_FAILOVER = 900
 """A claim counts as the result of a failure only if it follows within so many seconds."""
 
@@ -55,7 +58,7 @@ def incident_of(state: State, key: Key, change: Change) -> Incident | None:
     earlier = state.recorder.table.newest_first(key, before=change.index)
     recent = takewhile(lambda other: change.at - other.at <= LONGEST_FAILOVER, earlier)
     text = _failover_words(
-        state, node_id, list(takewhile(lambda other: not (other.gone or _new_writer(other)), recent))
+        state, key, node_id, list(takewhile(lambda other: not (other.gone or _new_writer(other)), recent))
     )
     return Incident(key, change.index, change.date, FAILOVER, text) if text else None
 
@@ -107,21 +110,37 @@ def _leaving(some: Sequence[Change]) -> list[str]:
     return [claim.node_id for claim in (*writers, *released) if claim is not None]
 
 
-def _host(state: State, node_id: str) -> str:
-    """A history outlives its hosts, and the name of a removed host isn't stored."""
-    return f"{'host' if state.node(node_id) is not None else 'the removed'} {host_name(state, node_id)}"
+def _host(state: State, key: Key, node_id: str) -> str:
+    if state.node(node_id) is not None:
+        return f"host {host_name(state, node_id)}"
+    name = _former_name(state, key, node_id)
+    return f"the former host {name}" if name else f"the removed {host_name(state, node_id)}"
 
 
-def _failover_words(state: State, node_id: str, between: Sequence[Change]) -> str:
+def _former_name(state: State, key: Key, node_id: str) -> str:
+    """Return the name of a removed node, or "". That name is stored only in the failures of the volume's writers."""
+    writer = ""
+    for change in state.recorder.table.changes(key):
+        named = _FAILED_HOST.match(changes.failure_in(change)) if change.cause in _KINDS else None
+        if named and writer == node_id:
+            # A reader's host may have failed too. It isn't meant if it is still listed.
+            name = named[1] or named[2]
+            if not any(node.name == name and node.create_index < change.index for node in state.nodes()):
+                return name
+        writer = _new_writer(change) or writer
+    return ""
+
+
+def _failover_words(state: State, key: Key, node_id: str, between: Sequence[Change]) -> str:
     """Describe the failover to this node, or return "" if there was none. `between` has the changes since the previous
     writer's claim, newest first. The newest reason for which that writer left decides."""
     former = next(iter(_leaving(between)), node_id)
     if former == node_id:
         return ""
-    moved = f"failed over from {_host(state, former)} to {_host(state, node_id)}"
+    moved = f"failed over from {_host(state, key, former)} to {_host(state, key, node_id)}"
     for change in takewhile(lambda change: change.cause not in (*changes.PLANNED, changes.SERVICE_STOPPED), between):
         if change.cause in (changes.HOST_CRASHED, changes.SERVICE_FAILED):
             return f"{moved}, because {changes.failure_in(change)}"
         if change.cause in _TAKEN_AWAY and former in _leaving([change]):
-            return f"{moved}, because {_host(state, former)} {_TAKEN_AWAY[change.cause]}"
+            return f"{moved}, because {_host(state, key, former)} {_TAKEN_AWAY[change.cause]}"
     return ""

@@ -12,7 +12,8 @@ from volstore.core.replicas.condition import GONE, Condition
 from volstore.core.replicas.placement import hosts_of_standbys, mismatch, place_on
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.standbys.queue import volumes_of
-from volstore.core.standbys.states import desired_state
+from volstore.core.standbys.rows import HOLDING
+from volstore.core.standbys.states import desired_state, service_command
 from volstore.core.state import State
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import host_name, node_argument
@@ -36,6 +37,16 @@ def moving(volume: Volume, host: str) -> str:
     return f"`{command_line('service move', volume.id, host, **options)}`"
 
 
+def installing(state: State, service: Key, where: str) -> str:
+    """Advise to install the service on further hosts. Only its hosts know its command line, which may have secrets."""
+    text = f"repeat the service's volstore service install on {where}"
+    rows = [row for row in state.standbys.of_volume(*service) if not access.is_gone(state, row.node_id)]
+    if not rows:
+        return text
+    host = host_name(state, min(rows, key=lambda row: row.state != HOLDING).node_id)
+    return f"{text} (`{service_command('status', service)}` on {host} shows that line)"
+
+
 def before_new_copies(state: State, row: ReplicatedDisk, volume: Volume, count: int) -> str:
     """Say what must be done before the volume gets `count` new copies on hosts that can serve it, or return ""."""
     hosts = {
@@ -47,11 +58,15 @@ def before_new_copies(state: State, row: ReplicatedDisk, volume: Volume, count: 
     }
     steps = []
     if len(hosts) < count:
-        steps.append("set up new hosts with the line that `volstore setup token create --role server` prints, ")
-    has_service = state.standbys.service(state.standbys.queue_of((volume.namespace, volume.id))) is not None
+        steps.append(
+            "set up fresh hosts with storage, by the lines that the replacement of the lost hosts has printed "
+            "(`volstore setup token create --role server` makes a new token), "
+        )
+    service = state.standbys.queue_of((volume.namespace, volume.id))
+    has_service = state.standbys.service(service) is not None
     if has_service and len(hosts.intersection(hosts_of_standbys(state, volume.namespace, volume.id))) < count:
         where = "two hosts that shall have the copies" if count > 1 else "host that shall have the copy"
-        steps.append(f"repeat the service's volstore service install on the {where}, ")
+        steps.append(f"{installing(state, service, f'the {where}')}, ")
     return f"first {''.join(steps)}and then " if steps else ""
 
 

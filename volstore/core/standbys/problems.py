@@ -12,7 +12,7 @@ from volstore.common.text import command_line
 from volstore.core.failover.rules import is_automatic
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label, per_namespace
-from volstore.core.replicas.cures import fence_frees, gathering, lacks_a_copy
+from volstore.core.replicas.cures import gathering, installing, lacks_a_copy
 from volstore.core.replicas.sick_hosts import switching_off
 from volstore.core.standbys import inventories, queue, sickness
 from volstore.core.standbys.rows import (
@@ -33,7 +33,7 @@ from volstore.core.standbys.services import KEEPS_FAILING, recent_failures
 from volstore.core.standbys.states import desired_state, service_command
 from volstore.core.state import State
 from volstore.core.volumes.rows import Key, Volume
-from volstore.core.wording import fence_advice, node_name, power_off_advice
+from volstore.core.wording import node_name, power_off_advice
 from volstore.protocol.service_states import MAINTENANCE, RUNNING
 from volstore.protocol.volume_users import listed
 from volstore.protocol.work import EMPTY
@@ -187,7 +187,7 @@ def of_service(state: State, key: Key, now: int) -> Iterator[Problem]:
     if fails:
         host = node_name(state, service.failed_on)
         text = f"{name} has failed {failures} times in a row, last on node {host}: {service.failure}"
-        yield Problem(SERVICE_FAILING, f"{text}; see the log of volstore run there", service.failed_on, "", *key)
+        yield Problem(SERVICE_FAILING, f"{text}; {_see_log(key)}", service.failed_on, "", *key)
     is_late = abs(now - service.since) >= HAND_OVER_SECONDS * 10**9
     if service.sickness is not None:
         why = _why_sick(state, service, service.sickness, automatic=automatic)
@@ -196,11 +196,11 @@ def of_service(state: State, key: Key, now: int) -> Iterator[Problem]:
         text = f"{name} doesn't start on node {node_name(state, service.blocked_on)}: {service.blocked}"
         yield Problem(SERVICE_DOWN, f"{text}; see volstore mounts there", service.blocked_on, "", *key)
     elif holder is not None and _is_down(state, holder.node_id):
-        text = f"{name} was on node {node_name(state, holder.node_id)}, which is down: start that host again"
-        yield Problem(SERVICE_DOWN, text + _fence_advice(state, service, holder.node_id), holder.node_id, "", *key)
+        text = f"{name} was on node {node_name(state, holder.node_id)}, which is down"
+        yield Problem(SERVICE_DOWN, text, holder.node_id, "", *key)
     elif holder is not None and (why := standing_of(holder).obstacle or _why_unready(holder, now)):
         text = f"{name} doesn't work on node {node_name(state, holder.node_id)}: {why}"
-        yield Problem(SERVICE_DOWN, f"{text}; see the log of volstore run there", holder.node_id, "", *key)
+        yield Problem(SERVICE_DOWN, f"{text}; {_see_log(key)}", holder.node_id, "", *key)
     elif failures and not fails and _is_recovering(service, rows, holder, now):
         text = f"{name} has failed on node {node_name(state, service.failed_on)}, and doesn't work again yet"
         yield Problem(SERVICE_DOWN, f"{text}: {service.failure}", service.failed_on, "", *key)
@@ -208,7 +208,9 @@ def of_service(state: State, key: Key, now: int) -> Iterator[Problem]:
         yield Problem(SERVICE_DOWN, f"{name} runs nowhere: {_why_waiting(state, service)}", "", "", *key)
     elif not rows and automatic and is_late and not queue.in_the_way_of(state, service.key):
         stop = service_command("stop", key)
-        text = f"{name} runs nowhere: start volstore run on its hosts, or, if it shall stay off: {stop}"
+        text = (
+            f"{name} runs nowhere: repeat its volstore service install on its hosts, or, if it shall stay off: {stop}"
+        )
         yield Problem(SERVICE_DOWN, text, "", "", *key)
     if holder is not None:
         yield from _of_containers(state, key, service, holder, fails=fails)
@@ -221,8 +223,8 @@ def _of_maintenance(state: State, key: Key, service: FullService, now: int) -> I
     text = f"the service on volume {label(key)} is in maintenance on node {node_name(state, node_id)}"
     if _is_down(state, node_id) or state.node(node_id) is None:
         text += (
-            ", which is down, and nothing takes over because the data may be half changed: start that host again, or "
-            f"let a standby go on with the data as it is: {service_command('start', key)}"
+            ", which is down, and nothing takes over because the data may be half changed. To let a standby go on "
+            f"with the data as it is: {service_command('start', key)}"
         )
         yield Problem(SERVICE_DOWN, text, node_id, "", *key)
     elif service.sickness is not None:
@@ -278,7 +280,7 @@ def _of_standbys(state: State, key: Key, holder: Standby, rows: list[Standby], *
     waiting = [(row, queue.host_obstacle(state, row)) for row in rows if row is not holder]
     if automatic and all(obstacle for _, obstacle in waiting):
         if not any(lacks_a_copy(state, volume) for volume in queue.volumes_of(state, first)):
-            why = _why_alone(state, rows) + gathering(state, first, holder.node_id)
+            why = _why_alone(state, first, rows) + gathering(state, first, holder.node_id)
             yield Problem(NO_STANDBY, f"{name} can't fail over: {why}", holder.node_id, "", *key)
         return
     for row, obstacle in waiting:
@@ -324,11 +326,6 @@ def _is_down(state: State, node_id: str) -> bool:
     return node is not None and node.status == "down"
 
 
-def _fence_advice(state: State, service: Service, node_id: str) -> str:
-    keys = [(volume.namespace, volume.id) for volume in queue.volumes_of(state, service.key)]
-    return fence_advice(state, node_id) if any(fence_frees(state, key, node_id) for key in keys) else ""
-
-
 def _why_sick(state: State, service: Service, sick: Sickness, *, automatic: bool) -> str:
     host = node_name(state, sick.node_id)
     text = f"on node {host}: {sick.text}"
@@ -346,16 +343,20 @@ def _why_waiting(state: State, service: Service) -> str:
     for node_id in queue.in_the_way_of(state, service.key):
         host = node_name(state, node_id)
         if _is_down(state, node_id):
-            return f"node {host} is down and has the volume: start it again{_fence_advice(state, service, node_id)}"
+            return f"node {host} is down and has the volume"
         advice = switching_off(state, node_id)
         return f"node {host} still has the volume; volstore mounts there names what keeps it{advice}"
     first = queue.next_up(state, *service.key)
     host = node_name(state, first.node_id) if first is not None else ""
-    return f"it is the turn of node {host}, which hasn't claimed the volume; see the log of volstore run there"
+    return f"it is the turn of node {host}, which hasn't claimed the volume; {_see_log(service.key)}"
 
 
-def _why_alone(state: State, rows: list[Standby]) -> str:
+def _see_log(key: Key) -> str:
+    return f"see `{service_command('logs', key)}` there"
+
+
+def _why_alone(state: State, service: Key, rows: list[Standby]) -> str:
     obstacles = [f"{node_name(state, row.node_id)}: {row.obstacle}" for row in rows if row.state != HOLDING]
     if not obstacles:
-        return "it has no standby; start the same volstore run on another host"
+        return f"it has no standby; {installing(state, service, 'another host')}"
     return f"no standby could take the volume ({'; '.join(obstacles[:3])})"

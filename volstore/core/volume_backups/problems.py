@@ -8,13 +8,15 @@ from collections.abc import Iterator
 
 from volstore.common.units import format_duration, parse_duration
 from volstore.core.facts.values import facts_of
+from volstore.core.failover.rules import mount_refusal
 from volstore.core.lifecycle.rows import SECOND
 from volstore.core.problem import IN_TEXT, PROBLEM, Problem, declare, label
+from volstore.core.standbys.problems import set_manual
 from volstore.core.state import State
-from volstore.core.volume_backups import catalogue, expiry, losses, ownership, reading, settings
+from volstore.core.volume_backups import catalogue, expiry, jobs, losses, ownership, reading, settings
 from volstore.core.volume_backups.catalogue import advice
 from volstore.core.volume_backups.rows import Loss, Plan, Repository, Saved
-from volstore.core.volumes.rows import Volume
+from volstore.core.volumes.rows import Key, Volume
 from volstore.protocol import phrases
 from volstore.protocol.volume_facts import BACKUP_PAUSE, LONGEST_PAUSE, NEVER_PAUSE
 
@@ -83,24 +85,39 @@ def is_overdue(state: State, plan: Plan, now: int) -> bool:
     return plan.every > 0 and plan.age(state.log_time, now) > 2 * plan.every + _GRACE
 
 
+def with_cause(state: State, key: Key, refusal: str) -> str:
+    """Add why no node may mount the volume, if that is for want of fence devices. The stored refusal doesn't say so."""
+    volume = state.volume(*key)
+    if volume is None or jobs.ABLE not in refusal:
+        return refusal
+    whys = [mount_refusal(state, volume, node_id) for node_id in state.instances.node_ids(volume.plugin_id)[1]]
+    if not whys or not all(whys):
+        return refusal
+    return (
+        f"{refusal}. The volume has automatic failover, so only a node with a fence device may mount it: give the "
+        f"hosts their devices with `volstore node fence-device set NODE PROGRAM`, or run `{set_manual(key)}`"
+    )
+
+
 def _of_plan(state: State, plan: Plan, now: int) -> Iterator[Problem]:
     name, about = label((plan.namespace, plan.volume_id)), ("", "", plan.namespace, plan.volume_id)
+    error = with_cause(state, (plan.namespace, plan.volume_id), plan.error)
     if plan.is_uncovered:
         text = f"volume {name} has no recent backup in the target, because the target changed or backups were deleted"
         cure = f"Run {advice('create', plan.namespace, plan.volume_id)}, or wait for the schedule"
         yield Problem(
             BACKUP_OLD,
-            f"{text}. {f'The last backup failed: {plan.error}' if plan.error else cure}",
+            f"{text}. {f'The last backup failed: {error}' if error else cure}",
             *about,
             stage_of=BACKUP_FAILS,
         )
     elif is_overdue(state, plan, now):
         text = f"volume {name} has had no good backup for more than {format_duration(2 * plan.every / SECOND)}"
-        why = plan.error or f"to see why, run {advice('create', plan.namespace, plan.volume_id)}"
+        why = error or f"to see why, run {advice('create', plan.namespace, plan.volume_id)}"
         yield Problem(BACKUP_OLD, f"{text}: {why}", *about, stage_of=BACKUP_FAILS)
     # Without a schedule, there may never be a next backup to end the report.
     elif plan.error and (plan.every or state.log_time - plan.failed_at < settings.DAY):
-        yield Problem(BACKUP_FAILS, f"the last backup of volume {name} failed: {plan.error}", *about)
+        yield Problem(BACKUP_FAILS, f"the last backup of volume {name} failed: {error}", *about)
 
 
 def _of_repository(state: State, row: Repository, volume: Volume | None) -> Iterator[Problem]:

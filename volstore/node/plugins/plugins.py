@@ -265,8 +265,16 @@ class Plugin:
             else:
                 missed = 0
                 self._is("" if ready else f"plugin {self.id} is starting again")
-                if is_incomplete:
+                if is_incomplete or (declared.replicates_on and await self._has_grown(declared)):
                     return
+
+    async def _has_grown(self, declared: Properties) -> bool:
+        """Setup enlarges the file of a host's copies without a restart. Only the probes judge the plugin's health."""
+        try:
+            manifest = (await _ask(self.driver, "GetPluginInfo")).get("manifest", {})
+        except CallFailed:
+            return False
+        return plugin_properties.read(manifest, MANIFEST, "").storage not in ("", declared.storage)
 
     def _is(self, why_not: str, fingerprint: Fingerprint | None = None, *, error: Exception | None = None) -> None:
         """Store the plugin's state, and announce it if it has changed.

@@ -11,6 +11,7 @@ import logging
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -151,7 +152,8 @@ class DirPlugin:
         return report
 
     async def get_plugin_info(self, request: dict[str, Any]) -> dict[str, Any]:
-        return plugin_info(NAME, PROPERTIES)
+        storage = "" if self.shared is None else self.shared.export or str(self.shared.path)
+        return plugin_info(NAME, replace(PROPERTIES, storage=storage))
 
     async def get_plugin_capabilities(self, request: dict[str, Any]) -> dict[str, Any]:
         services = ["CONTROLLER_SERVICE"] + (["VOLUME_ACCESSIBILITY_CONSTRAINTS"] if self._place else [])

@@ -11,14 +11,28 @@ import click
 
 from volstore.cli_common.arguments import SingleDash
 from volstore.cli_common.output import Failed, complain, echo
-from volstore.cli_common.setup_options import SetupOptions
+from volstore.cli_common.setup_options import FormerPlugin, SetupOptions
+from volstore.plugins.dir import NAME
 
 if TYPE_CHECKING:
     from volstore.plugins.dir.plugin import DirPlugin
 
 _KEYS = {"directory": str, "socket": str, "node_id": str, "shared": bool, "folder_id": str, "nfs": str}
 
+
+def _again(former: FormerPlugin) -> list[str]:
+    if former.provider != NAME:
+        return []
+    if f"{NAME}/folder" not in former.segments:
+        return ["--plugin", "dir"] if former.id == "dir" else []
+    is_export = ":/" in former.storage and not former.storage.startswith("/")
+    is_export = is_export or (former.id == "nfs" and not former.storage.startswith("/"))
+    option, usual_id = ("--nfs", "nfs") if is_export else ("--shared-dir", "shared")
+    return [option, former.storage if former.id == usual_id else f"{former.id}={former.storage}"]
+
+
 SETUP = SetupOptions(
+    again=_again,
     options=[
         click.Option(
             ["--nfs", "exports"],

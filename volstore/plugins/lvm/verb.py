@@ -10,11 +10,22 @@ import click
 
 from volstore.cli_common.arguments import SingleDash
 from volstore.cli_common.output import Failed, echo
-from volstore.cli_common.setup_options import SetupOptions
+from volstore.cli_common.setup_options import FormerPlugin, SetupOptions
+from volstore.plugins.lvm import NAME
 
 _RUN = Path("/run/volstore")
 
+
+def _again(former: FormerPlugin) -> list[str]:
+    from volstore.plugins.lvm.controller import SHARED_KEY
+
+    if former.provider != NAME or plugin_id_of(group := former.id.removeprefix("lvm-")) != former.id:
+        return []
+    return ["--lvm", group, *(["--shared"] if SHARED_KEY in former.segments else [])]
+
+
 SETUP = SetupOptions(
+    again=_again,
     options=[
         click.Option(
             ["--lvm", "group_names"],

@@ -82,11 +82,15 @@ def check_no_other_manager() -> None:
         )
 
 
+def is_public(address: str) -> bool:
+    return not any(ip_address(address) in network for network in _PRIVATE)
+
+
 def check_address(text: str, *, may_be_public: bool) -> None:
     address = ip_address(text)
     if address.is_loopback or address.is_unspecified or address.is_multicast or address.is_link_local:
         raise Failed(f"Error: other hosts can't replicate to {address}: give another address with --replicate-on")
-    if not may_be_public and not any(address in network for network in _PRIVATE):
+    if not may_be_public and is_public(text):
         raise Failed(
             f"Error: {address} is a public address, and DRBD sends the volumes' data unencrypted: give an address of a "
             "private network or of WireGuard with --replicate-on, or insist with --allow-public-address"

@@ -28,7 +28,7 @@ def answers(settings: Settings, node_id: str, node_socket: Path) -> dict[str, An
 
     async def get_plugin_info(request: dict[str, Any]) -> dict[str, Any]:
         own = replace(PROPERTIES, replicates_on=settings.address, sector_size=sectors.size_in(settings.group))
-        return plugin_info(NAME, replace(own, thin_copies=await pool.allow_discards()))
+        return plugin_info(NAME, replace(own, thin_copies=await pool.allow_discards(), storage=settings.option()))
 
     async def probe(request: dict[str, Any]) -> dict[str, Any]:
         """The plugin is healthy without its disk, because a primary then serves from the other host's copy."""

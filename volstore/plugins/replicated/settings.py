@@ -23,6 +23,16 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     def name(self) -> str:
         return self.file or f"volume group {self.group}"
 
+    def option(self) -> str:
+        """Return the value of --replicated that gives this storage, or "" if the size of its file can't be read."""
+        if not self.file:
+            return self.group
+        try:
+            mebibytes = Path(self.file).stat().st_size // 2**20
+        except OSError:
+            return ""
+        return f"{mebibytes}MiB" if mebibytes % 1024 else f"{mebibytes // 1024}GiB"
+
 
 def load(path: Path) -> Settings:
     """Raises Failed."""

@@ -69,7 +69,7 @@ def from_options(
 ) -> list[ReplicatedStorage]:
     """Raises click.UsageError."""
     if replicated is None and (replicate_on is not None or reset_on_failure) and (machine.etc / _SETTINGS).exists():
-        replicated = _option_for(load(machine.etc / _SETTINGS))
+        replicated = load(machine.etc / _SETTINGS).option() or None
     if replicated is None:
         if replicate_on is not None or allow_public_address:
             raise click.UsageError("--replicate-on and --allow-public-address need --replicated STORAGE")
@@ -101,13 +101,6 @@ def _in_place_of_lost_address(machine: Machine, token: JoinToken | None) -> str 
         f"won't be encrypted: start the tunnel, and run `volstore setup node --replicate-on {lost}`"
     )
     return address_towards_servers(machine, token)
-
-
-def _option_for(present: Settings) -> str | None:
-    """Return the value of --replicated that leaves the storage as it is, or None if the storage's file is gone."""
-    if not present.file:
-        return present.group
-    return f"{Path(present.file).stat().st_size // 2**20}MiB" if Path(present.file).exists() else None
 
 
 def left_behind(machine: Machine) -> list[Path]:

@@ -4,16 +4,46 @@ from __future__ import annotations
 
 import os
 import socket
+from contextlib import suppress
+from ipaddress import ip_address, ip_network
 from pathlib import Path
 
 import click
 
 from volstore.cli_common.arguments import SingleDash
 from volstore.cli_common.output import Failed, echo
-from volstore.cli_common.setup_options import SetupOptions
+from volstore.cli_common.setup_options import FormerPlugin, SetupOptions
+from volstore.plugins.replicated import NAME
 from volstore.plugins.replicated.paths import socket_in
+from volstore.protocol.plugin_properties import attribute_prefix
+
+
+def _again(former: FormerPlugin) -> list[str]:
+    from volstore.plugins.replicated.host import is_public
+    from volstore.protocol.replicas import RESETS
+
+    if former.provider != NAME:
+        return []
+    options = ["--replicated", former.storage]
+    with suppress(ValueError):  # The node has reported no address.
+        address = str(ip_address(former.attributes.get(f"{attribute_prefix(former.id)}replicates_on", "")))
+        # A fresh host may have another address, so only an address that was chosen, such as a tunnel's, is repeated.
+        if not any(_are_neighbours(address, server) for server in former.servers):
+            options += ["--replicate-on", address]
+        options += ["--allow-public-address"] if is_public(address) else []
+    return options + (["--reset-on-failure"] if former.attributes.get(RESETS) == "true" else [])
+
+
+def _are_neighbours(address: str, server: str) -> bool:
+    """By default a host replicates on the address from which it reaches the servers, which lies in their network."""
+    try:
+        return ip_address(server) in ip_network((address, 64 if ":" in address else 24), strict=False)
+    except ValueError:  # The server is known by a DNS name.
+        return False
+
 
 SETUP = SetupOptions(
+    again=_again,
     options=[
         click.Option(
             ["--replicated"],

@@ -26,12 +26,14 @@ much longer, which must be more than a round and a delivery take."""
 
 
 class Trouble(NamedTuple):
-    """A problem in words. `cause` is the text of what the problem follows from, if that is known."""
+    """A problem in words. `cause` is the text of what the problem follows from, if that is known, and
+    `cure_of_cause` is the cure that the problems of a dead host share."""
 
     text: str
     kind: str = ""
     cure: str = ""
     cause: str = ""
+    cure_of_cause: str = ""
 
 
 class Look(NamedTuple):

@@ -12,8 +12,6 @@ import { withCode } from './pieces.js'
 const OPEN = 6
 /** The server's texts give a node's ID and state after its name. Here a link leads to the node instead. */
 const NODE_ID = /\([0-9a-f-]{36}, (up|down)\)/g
-/** Each service of a dead host repeats the advice that the problem of its node gives. */
-const SAME_ADVICE = /: start that host again, or, if that host is off for good: .*/
 
 /** @typedef {Problem & {effects?: Problem[]}} Cause */
 
@@ -66,11 +64,9 @@ export function belowDeadNodes(problems) {
 function item(cause) {
   const { effects = [] } = cause
   if (!effects.length) return h('li', {}, icon(isNotice(cause) ? 'warn' : 'bad'), sentence(cause))
-  const hasAdvice = [cause, ...effects].some((problem) => problem.Kind === 'node-down')
-  const brief = (/** @type {Problem} */ effect) => (hasAdvice ? effect.Text.replace(SAME_ADVICE, '') : effect.Text)
   // What concerns data comes before what concerns servers.
   const inOrder = curedOnce([...effects].sort((one, other) => +(one.Kind === 'server') - +(other.Kind === 'server')))
-  const below = inOrder.map((effect) => h('li', {}, sentence({ ...effect, Text: brief(effect) }, cause.NodeID)))
+  const below = inOrder.map((effect) => h('li', {}, sentence(effect, cause.NodeID)))
   return h(
     'li',
     { key: `${cause.Kind} ${cause.Text}`, class: 'cause' },
