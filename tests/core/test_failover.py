@@ -8,8 +8,10 @@ from msgspec.structs import replace
 from tests.core.attachments.helpers import report
 from tests.core.failover import KEY, PASSWORD, answer, backup, begin, begun, fence, fleet, holder, problems, restore
 from tests.core.machine import Machine, allocation, node, put_node, volume
+from tests.problems import details
 from volstore.api.events.summaries import change_words
 from volstore.api.failover.work import fencing_view
+from volstore.api.operator.causes import causes_of
 from volstore.backup.differences import differences
 from volstore.core.attachments.commands import FenceNode, ReportOutcome
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
@@ -276,7 +278,8 @@ def test_health_warns_when_an_idle_host_that_is_down_would_hold_the_brake():
     machine = fleet()
     machine.done(SetNodeStatus("c", "down"))
     assert "with it, 2 of 3 hosts are silent" in problems(machine)
-    assert "volstore node fence -- c" in problems(machine)
+    (cause,) = causes_of(machine.state, details(machine.state))
+    assert "`volstore node fence -- c`" in cause.cure
     machine.done(FenceNode("c", True, "it is off"))
     assert problems(machine) == ""
 

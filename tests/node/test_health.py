@@ -49,7 +49,8 @@ def test_a_fence_is_suggested_only_once_the_holder_is_down(fleet) -> None:
     assert f"node h1 ({one.id}, up)" in refusal
     assert "fence" not in refusal
     one.kill_agent()
-    assert shows(fleet, "node-down", "volstore_host_down_with_volumes").endswith(f"volstore node fence -- {one.name}")
+    assert shows(fleet, "node-down", "volstore_host_down_with_volumes") == "node h1 is down and keeps volume db1"
+    assert f"`volstore node fence -- {one.name}`" in fleet.ask("GET", "/v1/operator/health")["Causes"][0]["Cure"]
 
 
 def test_a_dead_plugin_is_a_problem(fleet) -> None:

@@ -90,7 +90,8 @@ async def test_the_plugin_tells_its_name_and_its_properties(calls, declared):
     info = await calls["GetPluginInfo"]({})
     assert info["name"] == declared.NAME
     told = plugin_properties.read(info["manifest"], plugin_properties.MANIFEST, "any name")
-    assert told == replace(declared.PROPERTIES, replicates_on=ADDRESS if "ProvideCopy" in calls else "")
+    of_host = {"replicates_on": ADDRESS, "storage": "vg"} if "ProvideCopy" in calls else {}
+    assert told == replace(declared.PROPERTIES, **of_host)
     assert (await calls["Probe"]({}))["ready"] == {"value": True}
     assert calls.keys() <= messages.CALLS.keys()
     assert ("GetStorageReport" in calls) == declared.PROPERTIES.reports_storage

@@ -16,6 +16,7 @@ from volstore.client import HttpError, SyncClient
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.lifecycle.commands import DeleteVolume
 from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.nodes.removal import RemoveLostNode
 from volstore.core.replicas.check_rows import Check
 from volstore.core.replicas.checks import ReportChecks
 from volstore.core.replicas.reports import ReportPool
@@ -96,6 +97,8 @@ async def test_the_advice_for_a_binned_volume_spares_a_new_volume_of_its_name(se
     serve(machine)
     assert "The copy on b is discarded" in (await cli("volume", "copy", "use", "v", "a")).stdout
     namesake = create(machine, on="a,c")
+    machine.done(FenceNode("b", True))
+    machine.done(RemoveLostNode("b"))
     (problem,) = (line for line in lines(await cli("status")) if "volume v in the bin has only one good" in line)
     assert (await cli(*problem.split("`")[1].split()[1:])).code == 0
     assert (shown(machine), machine.state.replicas.get(namesake.key)) == ("a:current c:behind", namesake)

@@ -11,13 +11,15 @@ _DOES_NOT_APPLY = re.compile(
 )
 _FOR_SERVERS = re.compile(r"volstore (volume|service|operator|node drain) |restic -r ")
 """Only these commands may run in the hub, which shares its files and its systemd with the machine of the tests."""
+_ONLY_SHOW = ("volstore service logs", "volstore service status")
 _COMMAND = re.compile(r"`([^`]+)`(?: on (\w)\b)?|(?:[Rr]un|with) (volstore [^,;]+)")
 
 
 def commands_in(text):
     """Each command, with the name of the host on which it must be typed, or with "" if the text names none."""
     sentences = (sentence for sentence in re.split(r"\.(?: |$)", text) if not _DOES_NOT_APPLY.search(sentence))
-    return [(quoted or bare, host) for sentence in sentences for quoted, host, bare in _COMMAND.findall(sentence)]
+    found = [(quoted or bare, host) for sentence in sentences for quoted, host, bare in _COMMAND.findall(sentence)]
+    return [(command, host) for command, host in found if not command.startswith(_ONLY_SHOW)]
 
 
 def follow(site, problem):
