@@ -52,7 +52,7 @@ IN_STEP = "in-step"
 LET_GO = "let-go"
 """I am not primary."""
 DETACHED = "detached"
-"""My disk isn't attached: it has failed, or my host has started anew."""
+"""My disk isn't attached: it has failed, or my host has started anew and can't vouch for the disk."""
 FORMATTED = "formatted"
 """I am the owner of a blank disk, and have made its file system."""
 WENT_BACK = "went-back"
@@ -114,6 +114,10 @@ class Orders(Struct, frozen=True):
     setting, and release 0.4.0 has none. With None, the host goes on with the setting that it has."""
     yields: bool = False
     """A disk that is attached anew doesn't connect yet, because DRBD must first record the other copy as the newer."""
+    trusts_shutdowns: bool = False
+    """A current copy that was detached in order doesn't say `DETACHED`, and so stays current."""
+    leads: bool = False
+    """The other copy is unproven. If DRBD takes the copies for equal after a crash, this copy must be the source."""
 
 
 class Replica(Message, frozen=True, kw_only=True):

@@ -1,12 +1,13 @@
 """A holder that boots before any takeover keeps its claim, and gets its data from the copy that has kept running."""
 
 import pytest
+from msgspec.structs import replace
 
-from tests.core.replicas.cluster import DISK, KEY, ask, held, sees, shown, wanted
+from tests.core.replicas.cluster import DISK, KEY, ask, create, held, hosts, replicated, sees, shown, wanted
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.replicas.demand import orders_for
 from volstore.core.standbys.commands import JoinQueue
-from volstore.protocol.replicas import DETACHED, LET_GO, PARTED, TAKE_OVER
+from volstore.protocol.replicas import DETACHED, LET_GO, PARTED, RESYNC, TAKE_OVER
 
 
 def returned(**more):
@@ -59,3 +60,45 @@ def test_the_source_of_a_resync_is_not_promoted():
 def test_servers_of_level_12_order_neither_half():
     machine = returned(level=12)
     assert (yields(machine), wanted(machine)) == (False, "a")
+
+
+@pytest.mark.parametrize(("level", "waits"), [(13, False), (14, True)])
+@pytest.mark.parametrize("disk", ["Diskless", "Consistent"])
+def test_the_holder_also_waits_for_a_current_copy_that_starts_after_a_shutdown(level, waits, disk):
+    machine = returned(level=level)
+    sees(machine, "b", disk=disk)
+    orders = orders_for(machine.state, machine.state.replicas.get(DISK), "b")
+    assert (yields(machine), orders.wanted, orders.trusts_shutdowns) == (waits, waits, waits)
+
+
+@pytest.mark.parametrize(("disk", "promoted"), [("Consistent", "ab"), ("UpToDate", "a")])
+def test_a_copy_that_has_stayed_current_is_promoted_whatever_the_other_disk_is(disk, promoted):
+    machine = returned()
+    sees(machine, "a", disk="UpToDate")
+    sees(machine, "b", disk=disk)
+    assert wanted(machine) == promoted
+
+
+def leaders(machine):
+    return "".join(node for node in "ab" if orders_for(machine.state, machine.state.replicas.get(DISK), node).leads)
+
+
+@pytest.mark.parametrize(("first", "last"), ["ab", "ba"])
+def test_the_copy_that_was_current_last_leads_even_if_the_clock_has_gone_back(first, last):
+    machine = replicated()
+    assert leaders(machine) == ""
+    ask(machine, first, DETACHED)
+    assert leaders(machine) == last
+    (lag,) = machine.state.replicas.lags
+    machine.state.replicas.lags.put(replace(lag, since=lag.since + 10**18))
+    ask(machine, last, DETACHED)
+    assert leaders(machine) == last
+    ask(machine, first, RESYNC)
+    assert leaders(machine) == first
+
+
+def test_nobody_leads_a_new_pair_or_one_with_a_copy_that_is_behind_or_at_level_13():
+    new, parted, old = hosts(), returned(), returned(level=13)
+    create(new, on="a,b")
+    ask(parted, "b", TAKE_OVER, PARTED)
+    assert [leaders(machine) for machine in (new, parted, old)] == ["", "", ""]

@@ -154,3 +154,47 @@ def test_a_host_from_an_image_catches_up_after_both_have_lost_power(tmp_path, is
         assert old.host.whole
 
     Simulation(0, tmp_path).play(story)
+
+
+def lose_blocks(host, peer, linked):
+    return replace(host, whole=False, holes=True), peer, linked
+
+
+async def crash(computer):
+    await computer.stop_agent()
+    computer.change(drbd.down)
+    computer.notes.remove(DISK[1])
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_copy_that_was_shut_down_in_order_wins_against_a_crashed_holder(tmp_path, seed):
+    async def story(simulation):
+        holder, other = sorted(simulation.computers, key=lambda computer: not computer.host.primary)
+        await crash(holder)
+        holder.change(lose_blocks)
+        other.full_syncs = 0
+        await other.restart(boots=True, in_order=True)
+        holder.start_agent()
+        await simulation.becomes_well()
+        assert (holder.host.whole, other.full_syncs) == (True, 0)
+
+    Simulation(seed, tmp_path).play(story)
+
+
+@pytest.mark.parametrize("first", [0, 1])
+def test_a_pair_that_crashed_while_unused_is_resynced_from_the_copy_that_was_current_last(tmp_path, first):
+    async def story(simulation):
+        simulation.is_wanted = False
+        simulation.world = replace(simulation.world, log=replace(simulation.world.log, holder=""))
+        await simulation.becomes_well()
+        for computer in simulation.computers:
+            await crash(computer)
+        target, source = simulation.computers[first], simulation.computers[1 - first]
+        target.change(lose_blocks)
+        target.start_agent()
+        await asyncio.sleep(30)
+        source.start_agent()
+        await simulation.becomes_well()
+        assert target.host.whole
+
+    Simulation(0, tmp_path).play(story)

@@ -1,8 +1,10 @@
 """A host's stored pairs outlast power cuts, and need no free space."""
 
 import os
+import zlib
 from pathlib import Path
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -67,6 +69,15 @@ def test_a_copy_may_have_holes_until_it_is_noted_otherwise(tmp_path):
         PairStore(tmp_path).note_holes(KEY, possible=possible)
         store(tmp_path, epoch)
         assert PairStore(tmp_path).may_have_holes(KEY) == possible
+        assert PairStore(tmp_path).left_in_order(KEY) != possible
+
+
+def test_the_note_of_an_older_release_proves_no_orderly_detach(tmp_path):
+    file = store(tmp_path, 1)
+    old = {"version": 1, "serial": 5, **KEY._asdict(), "pair": PairStore(tmp_path).pairs[KEY], "may_have_holes": False}
+    text = msgspec.json.encode(old)
+    file.write_bytes(b"%08x %s" % (zlib.crc32(text), text))
+    assert (PairStore(tmp_path).may_have_holes(KEY), PairStore(tmp_path).left_in_order(KEY)) == (False, False)
 
 
 def test_each_disk_has_its_own_pair_and_a_lost_file_is_written_again(tmp_path):

@@ -26,8 +26,36 @@ NEW = replace(STANDBY, disk=INCONSISTENT, peer_disk=INCONSISTENT)
 UNHEARD = replace(FROZEN, connection=drbd.STANDALONE, unheard=True)
 RESTING = replace(LONE, holds_back=True)
 BLANK = orders(UNPROVEN, UNPROVEN, blank=True)
+RESTARTED = replace(LONE, disk=CONSISTENT)
+IN_ORDER = replace(STOPPED, left_in_order=True)
+UNCOMPARED = replace(STANDBY, has_full_bitmap=True)
+
+
+def trusting(*states, **more):
+    return replace(idle(*states, **more), trusts_shutdowns=True)
+
+
+def leading(*states, **more):
+    return replace(idle(*states, **more), leads=True)
+
 
 CASES = {
+    "17: a crashed copy says detached": (trusting(), STOPPED, "detached"),
+    "17: so does an orderly copy that isn't current": (trusting(UNPROVEN), IN_ORDER, "detached"),
+    "17: or has older servers": (idle(), IN_ORDER, "detached"),
+    "17: an orderly copy waits for its disk": (trusting(), replace(IN_ORDER, disk_works=False), Do.WAIT),
+    "17: and minds its mark": (trusting(), replace(IN_ORDER, went_back=True), "went-back"),
+    "17: it meets a current copy": (idle(), RESTARTED, Do.CONNECT),
+    "17: but not the owner": (idle(owner="other"), RESTARTED, Do.WAIT),
+    "17: nor an unproven copy": (idle(CURRENT, UNPROVEN), RESTARTED, Do.WAIT),
+    "17: it takes over if it is wanted": (orders(CURRENT, UNPROVEN), RESTARTED, "take-over"),
+    "17: a copy that may have crashed doesn't": (orders(CURRENT, BEHIND), RESTARTED, Do.CONNECT),
+    "17: nor does an outdated disk": (orders(CURRENT, UNPROVEN), replace(LONE, disk=OUTDATED), Do.CONNECT),
+    "18: the last current copy resyncs the other": (leading(UNPROVEN, UNPROVEN), UNCOMPARED, Do.RESYNC_ALL),
+    "18: also after a try has made it current": (leading(CURRENT, UNPROVEN), UNCOMPARED, Do.RESYNC_ALL),
+    "18: the other copy doesn't": (idle(UNPROVEN, UNPROVEN), UNCOMPARED, "in-step"),
+    "18: not with an empty bitmap": (leading(CURRENT, UNPROVEN), STANDBY, "in-step"),
+    "18: not without a connection": (leading(UNPROVEN, UNPROVEN), replace(SEEKING, has_full_bitmap=True), Do.WAIT),
     "the owner serves": (owner(), PRIMARY, Do.SERVE),
     "an unwanted owner waits for its users": (owner(wanted=False), replace(PRIMARY, users=True), Do.WAIT),
     "and for the kernel": (owner(wanted=False), replace(PRIMARY, kernel_uses=True), Do.WAIT),
@@ -111,6 +139,8 @@ def test_the_next_step(case):
         (owner(), LONE, Do.PROMOTE, ["take-over", "promote"]),
         (orders(), STOPPED, Do.ATTACH, ["detached"]),
         (orders(BEHIND), STOPPED, Do.ATTACH, ["detached"]),
+        (trusting(), IN_ORDER, Do.ATTACH, ["let-go"]),
+        (orders(CURRENT, UNPROVEN), RESTARTED, Do.PROMOTE, ["take-over", "promote"]),
     ],
 )
 def test_a_step_that_can_lose_writes_needs_its_own_grant(told, seen, step, grants):
@@ -122,7 +152,7 @@ def test_a_step_that_can_lose_writes_needs_its_own_grant(told, seen, step, grant
 @pytest.mark.parametrize("chosen", ["own", ""])
 def test_a_copy_that_is_not_current_is_never_promoted(state, chosen):
     for granted in ("", *RULES):
-        for disk in (drbd.UP_TO_DATE, OUTDATED):
+        for disk in (drbd.UP_TO_DATE, CONSISTENT, OUTDATED):
             assert next_step(orders(state, chosen=chosen), replace(LONE, disk=disk), granted) is Do.CONNECT
 
 

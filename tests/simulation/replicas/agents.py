@@ -37,6 +37,7 @@ _VERBS = {
     "attach": drbd.attach,
     "connect": drbd.connect,
     "net-options": drbd.bar,
+    "invalidate-remote": drbd.invalidate_remote,
     "disconnect": drbd.disconnect,
     "secondary": drbd.demote,
     "detach": drbd.detach,
@@ -162,7 +163,7 @@ class Computer:
 
     def counters(self):
         self.written += 1
-        return {MINOR: Counters(self.written, self.written)}
+        return {MINOR: Counters(self.written, SIZE // 1024 if self.host.has_full_bitmap else self.written % 2**16)}
 
     def metadata_of(self, minor):
         return "metadata"
@@ -185,6 +186,7 @@ class Computer:
 
     def devices(self):
         seen = replace(self.host.look(), handler="", users=False, disk_works=True, went_back=False, barred=None)
+        seen = replace(seen, has_full_bitmap=False)
         return {} if seen.connection == DOWN else {MINOR: Device(seen)}
 
     def size(self, minor):
@@ -213,7 +215,7 @@ class Computer:
             assert self.host.went_back, "a good copy was taken for an old image"
             self.change(drbd.forget)
         elif "set-gi" in arguments:
-            self.change(lambda host, peer, linked: (replace(host, has_full_bitmap=host.holes), peer, linked))
+            self.change(lambda host, peer, linked: (replace(host, has_full_bitmap=True), peer, linked))
         self.full_syncs += "set-gi" in arguments
         return f"0:0:0:0:{int(self.host.stored[:1] != (INCONSISTENT,))}:1:0:0:0:0:0"
 
@@ -266,7 +268,7 @@ class Simulation:
         Simulation.model = self.model or Model()
         self.random, self.world, self.calls, self.secrets = random.Random(seed), self.model.first(), [], set()
         self.computers = [Computer(self, me, folder / NODES[me]) for me in (0, 1)]
-        self.link_works, self._errors, self._scheduler = True, [], Scheduler()
+        self.link_works, self.is_wanted, self._errors, self._scheduler = True, True, [], Scheduler()
         self._loop = NodeLoop(self._scheduler, failed=self._fail)
         self._scheduler.busy = lambda: self._fail(AssertionError("a round repeats without a pause"))
 
@@ -316,7 +318,7 @@ class Simulation:
                     computer.change(drbd.mount)
 
     def _may_happen(self, text):
-        return self.link_works or text != "meets its peer"
+        return {"meets its peer": self.link_works, "gets the claim": self.is_wanted}.get(text, True)
 
     async def becomes_well(self):
         for _ in range(300):

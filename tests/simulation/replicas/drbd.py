@@ -78,6 +78,8 @@ class Host(Struct, frozen=True, cache_hash=True):
     unheard: bool = False
     is_sick: bool = False
     """The root disk has failed, so the node agent can store nothing."""
+    unflushed: bool = False
+    """Blocks of a resync are only in the disk's cache."""
     # The remaining fields outlast a boot.
     holes: bool = False
     """The disk has lost its cache, and DRBD doesn't know that."""
@@ -99,6 +101,7 @@ class Host(Struct, frozen=True, cache_hash=True):
         users = self.users != NO_USERS
         shown = self.connection, self.primary, self.disk, self.peer_disk, self.frozen, self.handler
         known = {"barred": self.barred, "holds_back": self.holds_back, "unheard": self.unheard}
+        known |= {"left_in_order": self.left_in_order, "has_full_bitmap": self.has_full_bitmap}
         return Seen(*shown, not self.broken, users, went_back=self.went_back == KNOWN, **known)
 
 
@@ -278,7 +281,17 @@ def finish_as_target(host, peer, linked):
 
 
 def finish_as_source(host, peer, linked):
-    return replace(host, connection=CONNECTED, peer_disk=UP_TO_DATE, uuids=SAME, crashed=False), peer, linked
+    host = replace(host, connection=CONNECTED, peer_disk=UP_TO_DATE, uuids=SAME, crashed=False, has_full_bitmap=False)
+    return host, peer, linked
+
+
+def invalidate_remote(host, peer, linked):
+    """`drbd_adm_invalidate_peer` needs the peer's consent. Both hosts then fill their bitmaps, and `abw_start_sync`
+    runs the source's handler. No UUID changes until that agrees, so after a broken link the copies meet as equals."""
+    if not (linked and host.look().in_step and peer.look().in_step):
+        return host, peer, linked
+    host = replace(host, connection=BEFORE_SOURCE, peer_disk=CONSISTENT, handler=BEFORE_RESYNC, has_full_bitmap=True)
+    return host, replace(peer, connection=BEFORE_TARGET, disk=OUTDATED, has_full_bitmap=True), True
 
 
 # Disks.

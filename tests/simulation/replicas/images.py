@@ -1,12 +1,15 @@
 """Adds to the model a host that goes back to an image, and a source that holds its resyncs back.
 
-An image is old enough for its mark to tell. The other copy must have all writes, or nothing could keep the promises.
+Except in the last model, the mark tells an image. The other copy must have all writes, or nothing could keep
+the promises.
 """
 
 from msgspec.structs import replace
 
 from tests.simulation.replicas import drbd
+from tests.simulation.replicas.crashed_pairs import ModelWithShutdowns
 from tests.simulation.replicas.drbd import KNOWN, NEWER, SAME, UNNOTICED, USERS, Host
+from tests.simulation.replicas.root_disks import PANICS
 from tests.simulation.replicas.world import FAULT, HEALING, Model
 from volstore.node.replicas.drbd import CONNECTED, CONSISTENT, OUTDATED, UNKNOWN, UP_TO_DATE
 from volstore.protocol.replicas import BEHIND, PARTED, RESYNC
@@ -88,3 +91,23 @@ class ModelWithImages(Model):
             if host.went_back == UNNOTICED and log != world.log:
                 world = self._set(world, me, "went_back", KNOWN)
         return super()._with_log(world, log)
+
+
+RUNNING, SWITCHED_OFF, MEMORY = "the disks of a running host", "the disks of a host that was off", "its memory"
+
+
+class ModelWithFreshImages(ModelWithShutdowns):
+    """An image lacks writes, but no server knows a later mark. The model can't tell it from a panic at a dead disk,
+    so the same holds: the other copy is current, and doesn't crash."""
+
+    def __init__(self, image):
+        super().__init__()
+        self._stop = {RUNNING: self._reboot, SWITCHED_OFF: self._shut_down, MEMORY: self._cut}[image]
+
+    def faults(self, world):
+        for fault in super().faults(world):
+            yield (FAULT, fault[1], BACK, self._go_back, ()) if fault[2] == PANICS else fault
+
+    def _go_back(self, world, me):
+        world = self._stop(world, me)
+        return self._drbd(world, me, lambda host, peer, linked: (replace(host, whole=False, holes=True), peer, linked))

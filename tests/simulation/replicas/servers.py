@@ -20,8 +20,9 @@ from volstore.core.codec import Stamped
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.replicas import demand, doubt
 from volstore.core.replicas.commands import AskAboutCopy, RecallPair, ReplaceCopy
+from volstore.core.replicas.rows import Lag
 from volstore.core.standbys.commands import JoinQueue
-from volstore.protocol.replicas import Pair
+from volstore.protocol.replicas import UNPROVEN, Pair
 
 NODES = "ab"
 EPOCH = 10
@@ -37,6 +38,8 @@ class Log(Struct, frozen=True, cache_hash=True):
     recalled_by: tuple = ()
     leaving: tuple = ()
     fenced: str = ""
+    last_current: str = ""
+    """While both copies are unproven, the node whose copy was current last."""
 
 
 class Pressure(NamedTuple):
@@ -71,11 +74,13 @@ class Servers:
             state = self._states[key] = self._arranged(*key)
         row = replace(self._row, pair=log.pair, recalled_at=state.unbroken_since, recalled_by=log.recalled_by)
         state.replicas.put(row)
-        for table in (state.replicas.leaving, state.replicas.retired):
+        for table in (state.replicas.leaving, state.replicas.retired, state.replicas.lags):
             for copy_id in list(table.rows):
                 table.remove(copy_id)
         for leaving in log.leaving:
             state.replicas.leaving.put(leaving)
+        if log.last_current:
+            state.replicas.lags.put(Lag(log.pair.sides(log.last_current)[0].id, 0))
         state.take_events()
         return state
 
@@ -124,4 +129,7 @@ def _apply(state, log, command):
     row = state.replicas.get(DISK)
     if doubt.doubted_since(state, row):
         return status, Log(row.pair, _holder(state), log.stored, row.recalled_by, fenced=log.fenced)
-    return status, Log(row.pair, _holder(state), leaving=tuple(state.replicas.leaving), fenced=log.fenced)
+    sides = [row.pair.sides(node) for node in NODES]
+    last = "".join(own.node_id for own, other in sides if own.state == UNPROVEN and demand.leads(state, own, other))
+    leaving = tuple(state.replicas.leaving)
+    return status, Log(row.pair, _holder(state), leaving=leaving, fenced=log.fenced, last_current=last)

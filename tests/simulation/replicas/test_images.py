@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from tests.simulation.replicas import drbd, images, world
 from tests.simulation.replicas.drbd import LOST
-from tests.simulation.replicas.images import BACK, ModelWithImages
+from tests.simulation.replicas.images import BACK, ModelWithFreshImages, ModelWithImages
 from tests.simulation.replicas.search import STUCK, Counterexample, search
 from volstore.core.replicas import requests
 from volstore.node.replicas import steps
@@ -59,3 +59,26 @@ def test_if_the_only_current_copy_goes_back_neither_copy_serves(monkeypatch):
     monkeypatch.setitem(requests.RULES, WENT_BACK, lambda pair, own, other: pair)
     with pytest.raises(Counterexample, match=LOST):
         search(ModelWithImages(), faults, healing=False)
+
+
+@pytest.mark.parametrize("host", "ab")
+def test_the_disks_of_a_running_host_need_no_mark(host):
+    assert BACK in search(ModelWithFreshImages(images.RUNNING), [f"{host} {BACK}", ""]).events
+
+
+@pytest.mark.parametrize("host", "ab")
+@pytest.mark.parametrize("image", [images.SWITCHED_OFF, images.MEMORY])
+def test_any_other_image_passes_for_current_if_its_mark_does_not_tell(host, image):
+    """The manual has this limit."""
+    with pytest.raises(Counterexample, match=LOST):
+        search(ModelWithFreshImages(image), [f"{host} {BACK}"], healing=False)
+
+
+def test_so_do_the_disks_of_a_running_holder_if_the_other_host_crashes_too():
+    class WithCrash(ModelWithFreshImages):
+        def faults(self, now):
+            yield from super().faults(now)
+            yield world.FAULT, 1, "crashes", self._reboot, ()
+
+    with pytest.raises(Counterexample, match=LOST):
+        search(WithCrash(images.RUNNING), [f"a {BACK}", "b crashes"], healing=False)

@@ -37,6 +37,7 @@ _COMMANDS = {
     Do.BAR: drbd.bar,
     Do.CONNECT: drbd.connect,
     Do.DISCONNECT: drbd.disconnect,
+    Do.RESYNC_ALL: drbd.invalidate_remote,
     Do.DEMOTE: drbd.demote,
     Do.REFUSE: drbd.refuse,
     Do.KILL: drbd.kill,
@@ -256,7 +257,8 @@ class Model:
             return world
         if request[0] == TAKE_OVER or (request[0] == IN_STEP and not log.pair.witness):
             world = replace(world, alarm=False)
-        if not answered or (request[0] in _GRANT_NOTHING and not self.slow_rounds):
+        grants_attach = request[0] == LET_GO and world.hosts[me].left_in_order
+        if not answered or (request[0] in _GRANT_NOTHING and not (self.slow_rounds or grants_attach)):
             return world
         orders = self.servers.orders(world.log, NODES[me], pressure)
         if not self.slow_rounds:

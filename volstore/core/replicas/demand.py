@@ -61,16 +61,29 @@ def _yields(state: State, own: Copy, other: Copy) -> bool:
     if (own.state, other.state) != (UNPROVEN, CURRENT) or not state.has(levels.RETURNING_COPIES_YIELD):
         return False
     seen = state.replicas.seen(other)
-    return seen is None or seen.disk == "UpToDate"
+    # A copy that starts after an orderly shutdown may be about to go on alone, although its last report has no disk.
+    starts = ("Diskless", "Consistent") if state.has(levels.ORDERLY_COPIES_STAY_CURRENT) else ()
+    return seen is None or seen.disk in ("UpToDate", *starts)
 
 
 def _is_waited_for(state: State, row: ReplicatedDisk, node_id: str) -> bool:
-    """Whether the other copy yields, unless the hosts' reports show that it doesn't wait, as during a resync."""
+    """Whether the other copy yields, unless the hosts' reports show that it doesn't wait, as during a resync. A copy
+    that has stayed current through a shutdown is promoted in any case, because it doesn't connect before (rule 17)."""
     own, other = row.pair.sides(node_id)
     if row.pair.owner == other.id or not _yields(state, other, own):
         return False
     ours, theirs = state.replicas.seen(own), state.replicas.seen(other)
+    if ours is not None and ours.disk == "Consistent":
+        return True
     return (ours is None or not ours.connected) and (theirs is None or theirs.disk == "Consistent")
+
+
+def leads(state: State, own: Copy, other: Copy) -> bool:
+    """Whether this copy was current when the other copy, which is unproven, had ceased to be (rule 18)."""
+    if other.state != UNPROVEN or own.state == BEHIND or not state.has(levels.CRASHED_PAIRS_RESYNC):
+        return False
+    ours, theirs = state.replicas.lags.get(own.id), state.replicas.lags.get(other.id)
+    return own.state == CURRENT or (ours is not None and (theirs is None or ours.since > theirs.since))
 
 
 def _holds_service(state: State, row: ReplicatedDisk, node_id: str) -> bool:
@@ -111,6 +124,14 @@ def orders_for(state: State, row: ReplicatedDisk, node_id: str) -> Orders:
     if since := doubt.doubted_since(state, row):
         return Orders(node_id, row.pair, doubted_since=since, recalled=node_id in doubt.recalled_by(state, row))
     checksums = room.stays_thin(state, row.plugin_id, (copy.node_id for copy in row.pair.copies))
-    wanted, apart = is_wanted(state, row, node_id), _stays_apart(state, row, node_id)
-    yields = _yields(state, *row.pair.sides(node_id))
-    return Orders(node_id, row.pair, wanted=wanted, apart=apart, checksums=checksums, yields=yields)
+    own, other = row.pair.sides(node_id)
+    return Orders(
+        node_id,
+        row.pair,
+        wanted=is_wanted(state, row, node_id),
+        apart=_stays_apart(state, row, node_id),
+        checksums=checksums,
+        yields=_yields(state, own, other),
+        trusts_shutdowns=state.has(levels.ORDERLY_COPIES_STAY_CURRENT),
+        leads=leads(state, own, other),
+    )

@@ -55,11 +55,14 @@ def _follow_copies(state: State, old: ReplicatedDisk, new: ReplicatedDisk) -> No
 
 
 def _follow_lags(state: State, old: ReplicatedDisk, new: ReplicatedDisk) -> None:
-    """A recall brings news of an unknown age, so it records no date."""
+    """A recall brings news of an unknown age, so it records no date. The two copies' dates say which copy was current
+    last, so they keep their order even if the servers' clocks have gone back."""
     lagging = {copy.id for copy in new.pair.copies if copy.state != CURRENT}
     for copy in old.pair.copies:
         if copy.id in lagging and copy.state == CURRENT and not doubt.doubted_since(state, old):
-            state.replicas.lags.put(Lag(copy.id, state.stamp))
+            earlier = state.replicas.lags.get(old.pair.sides(copy.node_id)[1].id)
+            after = earlier.since + 1 if earlier is not None and state.has(levels.CRASHED_PAIRS_RESYNC) else state.stamp
+            state.replicas.lags.put(Lag(copy.id, max(state.stamp, after)))
         elif copy.id not in lagging and copy.id in state.replicas.lags.rows:
             state.replicas.lags.remove(copy.id)
 

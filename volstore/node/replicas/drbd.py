@@ -64,6 +64,10 @@ class Seen(Struct, frozen=True):
     """Whether the servers have been silent for long, and the last request has failed too."""
     holds_back: bool = False
     """Whether a resync from this copy has failed, and the next must wait."""
+    left_in_order: bool = False
+    """Whether this host has flushed and detached the disk, hasn't attached it since, and knows of no fault in it."""
+    has_full_bitmap: bool = False
+    """Whether DRBD would send or ask for every block in the next resync."""
 
     @property
     def connected(self) -> bool:

@@ -33,6 +33,9 @@ class _Stored(_Version):
     external_id: str
     pair: Pair
     may_have_holes: bool
+    left_in_order: bool = False
+    """Release 0.5.0 kept disks attached without noting holes, so the lack of that note proves no orderly detach. Older
+    releases drop this field when they write."""
 
 
 class PairStore:
@@ -59,17 +62,21 @@ class PairStore:
         """Whether the copy may lack blocks that DRBD believes it to have (rule 13 of the protocol)."""
         return key not in self._stored or self._stored[key].may_have_holes
 
+    def left_in_order(self, key: VolumeKey) -> bool:
+        """Whether the copy was flushed and detached, and hasn't been attached since (rule 17)."""
+        return key in self._stored and self._stored[key].left_in_order
+
     def note_holes(self, key: VolumeKey, *, possible: bool) -> None:
         if possible != self.may_have_holes(key):
-            self._write(key, self.pairs[key], may_have_holes=possible)
+            self._write(key, self.pairs[key], may_have_holes=possible, left_in_order=not possible)
 
     def store(self, key: VolumeKey, pair: Pair) -> None:
         if self.pairs.get(key) != pair:
-            self._write(key, pair, may_have_holes=self.may_have_holes(key))
+            self._write(key, pair, may_have_holes=self.may_have_holes(key), left_in_order=self.left_in_order(key))
 
-    def _write(self, key: VolumeKey, pair: Pair, *, may_have_holes: bool) -> None:
+    def _write(self, key: VolumeKey, pair: Pair, *, may_have_holes: bool, left_in_order: bool) -> None:
         serial = self._stored[key].serial + 1 if key in self._stored else 0
-        stored = _Stored(VERSION, serial, key.plugin_id, key.external_id, pair, may_have_holes)
+        stored = _Stored(VERSION, serial, key.plugin_id, key.external_id, pair, may_have_holes, left_in_order)
         text = msgspec.json.encode(stored)
         slot = (b"%08x %s" % (zlib.crc32(text), text)).ljust(_SLOT)
         if serial and self._path(key).exists():

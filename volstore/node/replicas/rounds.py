@@ -200,8 +200,8 @@ class Rounds:
     async def _peer_answers(self, minor: int) -> bool:
         """Wait until the peer answers a request, or owes no answer. Return False once the copies aren't in step.
 
-        `resize` and `verify` wait for all unanswered writes, and meanwhile block every other command of DRBD. If the
-        peer has died unnoticed, those writes freeze, and only a reset of the host would end the wait.
+        `resize`, `verify` and `invalidate-remote` wait for all unanswered writes, and meanwhile block every other
+        command of DRBD. If the peer has died unnoticed, those writes freeze, and only a reset would end the wait.
         """
         before = 1
         while self._state(minor).in_step:
@@ -297,7 +297,8 @@ class Rounds:
         if seen.disk == drbd.DISKLESS and not seen.disk_works:
             self.mark.found = None
         now, failures = self._now(), self.resyncs.failures
-        left = 0 if seen.in_step else self._host.probes.counters().get(note.minor, Counters()).left
+        is_settled = seen.in_step and not replica.orders.leads
+        left = 0 if is_settled else self._host.probes.counters().get(note.minor, Counters()).left
         self.resyncs.look(seen, now, left, has_lost_disk=disk_has_failed)
         if note.link != link_of(replica, note.link):
             self.resyncs.forgive()
@@ -306,7 +307,16 @@ class Rounds:
         self._resync_look = self.resyncs.next_look(now)
         unheard, self._unheard = self._unheard, False
         barred, holds_back = None if replica.checks is None else self._barred, self.resyncs.holds_back(now)
-        return replace(seen, went_back=self.mark.went_back, barred=barred, unheard=unheard, holds_back=holds_back)
+        is_damaged = self.backing.fault in (replicas.DISK_FAILED, replicas.DISK_LOST)
+        return replace(
+            seen,
+            went_back=self.mark.went_back,
+            barred=barred,
+            unheard=unheard,
+            holds_back=holds_back,
+            left_in_order=self._host.pairs.left_in_order(self.key) and not is_damaged,
+            has_full_bitmap=left > 0 and left * 1024 >= self._host.kernel.size(note.minor),
+        )
 
     async def _read_mark(self, minor: int) -> bool:
         devices, self.backing.devices, known = self.backing.devices, None, self.mark.known
@@ -455,6 +465,9 @@ class Rounds:
         elif step is Do.BAR and note.link:
             await commands.bar(note.link)
             self._barred = True
+        elif step is Do.RESYNC_ALL:
+            if await self._peer_answers(note.minor):
+                await commands.on_device("invalidate-remote")
         elif step in (Do.PROMOTE, Do.PROMOTE_BY_FORCE):
             agreeing = drbd.FENCE_PEER if steps.agrees(drbd.FENCE_PEER, granted) else ""
             async with host.handlers.answering(note.minor, agreeing):

@@ -33,6 +33,7 @@ class Do(Enum):
     CONNECT = "connect"
     BAR = "give DRBD a secret that nobody knows"
     SKIP_FIRST_SYNC = "new-current-uuid --clear-bitmap"
+    RESYNC_ALL = "invalidate-remote"
     DISCONNECT = "disconnect --force"
     PROMOTE = "primary"
     PROMOTE_BY_FORCE = "primary --force"
@@ -155,25 +156,36 @@ def _as_secondary(orders: Orders, seen: Seen, granted: str) -> Step:
 
 
 def _start(orders: Orders, seen: Seen, granted: str) -> Step:
-    """The log must hear of a detached disk before DRBD attaches it, because DRBD may call an old disk `UpToDate`."""
+    """The log must hear of a detached disk before DRBD attaches it, because DRBD may call an old disk `UpToDate`.
+    A copy that stays current asks for something that changes nothing, to get the newest orders and mark."""
+    own, _ = orders.pair.sides(orders.node_id)
+    stays_current = orders.trusts_shutdowns and seen.left_in_order and own.state == CURRENT
     if not seen.disk_works:
-        return Ask(replicas.DETACHED) if _hides_failed_disk(orders) else Do.WAIT
+        return Ask(replicas.DETACHED) if _hides_failed_disk(orders) and not stays_current else Do.WAIT
     if seen.went_back:
         return Do.FORGET if granted == replicas.WENT_BACK else Ask(replicas.WENT_BACK)
-    return Do.ATTACH if granted == replicas.DETACHED else Ask(replicas.DETACHED)
+    request = replicas.LET_GO if stays_current else replicas.DETACHED
+    return Do.ATTACH if granted == request else Ask(request)
+
+
+def _has_stayed_current(orders: Orders, seen: Seen) -> bool:
+    """Whether the disk was attached after an orderly shutdown, and hasn't met the other copy since (rule 17). Any other
+    attach leaves a copy current only if the other copy is behind."""
+    own, other = orders.pair.sides(orders.node_id)
+    return seen.disk == drbd.CONSISTENT and own.state == CURRENT and other.state != BEHIND
 
 
 def _may_promote(orders: Orders, seen: Seen) -> bool:
     own, _ = orders.pair.sides(orders.node_id)
     is_chosen = orders.pair.chosen == own.id and seen.disk in (drbd.CONSISTENT, drbd.OUTDATED)
-    return own.state == CURRENT and (seen.disk == UP_TO_DATE or is_chosen)
+    return own.state == CURRENT and (seen.disk == UP_TO_DATE or is_chosen or _has_stayed_current(orders, seen))
 
 
 def _towards_primary(orders: Orders, seen: Seen, granted: str) -> Step | None:
     """A takeover disconnects before it looks and asks, so that no connection can thaw the old owner."""
     _, other = orders.pair.sides(orders.node_id)
     if granted in (replicas.PROMOTE, replicas.TAKE_OVER):
-        return Do.PROMOTE if seen.disk == UP_TO_DATE else Do.PROMOTE_BY_FORCE
+        return Do.PROMOTE if seen.disk == UP_TO_DATE or _has_stayed_current(orders, seen) else Do.PROMOTE_BY_FORCE
     if not orders.wanted:
         return None
     if seen.connected:  # An owner that has only lost the servers keeps the volume.
@@ -193,14 +205,25 @@ def _keep_in_touch(orders: Orders, seen: Seen) -> Step | None:
     if seen.barred and seen.connection == drbd.CONNECTING:
         return Do.DISCONNECT
     if seen.connection == drbd.STANDALONE and pair.ousted != other.id:  # A connection could thaw an ousted primary.
-        return None if orders.yields and seen.disk == drbd.CONSISTENT else Do.CONNECT
+        return None if _must_not_meet_yet(orders, seen) else Do.CONNECT
     are_new = (seen.connection, seen.disk, seen.peer_disk) == (drbd.CONNECTED, drbd.INCONSISTENT, drbd.INCONSISTENT)
     if pair.blank and are_new and own == pair.copies[0]:  # Both logical volumes read as zeros.
         return Do.SKIP_FIRST_SYNC
+    if seen.in_step and seen.has_full_bitmap and orders.leads:
+        return Do.RESYNC_ALL
     states = own.state, other.state
     is_news = states != (CURRENT, CURRENT) and BEHIND not in states
     is_my_turn = pair.witness == other.id or (not pair.witness and pair.owner != own.id)
     return Ask(replicas.IN_STEP) if seen.in_step and is_news and is_my_turn else None
+
+
+def _must_not_meet_yet(orders: Orders, seen: Seen) -> bool:
+    """A copy that has stayed current could be overwritten by an unproven copy. And a frozen owner that meets such a
+    copy reports success for its waiting writes, without sending them and without asking the log."""
+    _, other = orders.pair.sides(orders.node_id)
+    if _has_stayed_current(orders, seen):
+        return other.state != CURRENT or orders.pair.owner == other.id
+    return orders.yields and seen.disk == drbd.CONSISTENT
 
 
 def _has_parted(seen: Seen) -> bool:
@@ -217,7 +240,7 @@ def why_closed(orders: Orders, seen: Seen, port: int) -> str:
         return "its copy on this host hasn't started, or its disk has failed"
     if seen.catches_up:
         return "its copy on this host is catching up"
-    if own.state != CURRENT or seen.disk != UP_TO_DATE:
+    if not _may_promote(orders, seen):
         why = f"its copy on this host {'is new' if orders.pair.blank else 'may lack writes'}"
         check = f": check that the other host runs, and that {own.address} reaches {other.address} on TCP port {port}"
         return f"{why}, and waits for the other copy{'' if seen.connected else check}"

@@ -1,0 +1,84 @@
+"""Both hosts start anew, and only one of their copies has every write."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests.parts import nightly
+from tests.simulation.replicas.crashed_pairs import BLACKOUT, SHUTS_DOWN, ModelOfUnusedPair, ModelWithShutdowns
+from tests.simulation.replicas.drbd import LOST
+from tests.simulation.replicas.root_disks import PANICS
+from tests.simulation.replicas.search import STUCK, Counterexample, search
+from volstore.core.replicas import demand
+from volstore.node.replicas import steps
+from volstore.node.replicas.steps import Do
+
+PANIC, SHUTDOWN, BOTH = f"a {PANICS}", f"b {SHUTS_DOWN}", f"a {BLACKOUT}"
+
+
+def without(monkeypatch, **orders):
+    real = demand.orders_for
+    monkeypatch.setattr(demand, "orders_for", lambda *arguments: replace(real(*arguments), **orders))
+
+
+@pytest.mark.parametrize(
+    "faults",
+    [
+        *[(PANIC, SHUTDOWN), ("", PANIC, SHUTDOWN), (SHUTDOWN, ""), ("a releases", BOTH)],
+        *nightly([("", ""), (PANIC, SHUTDOWN, ""), (PANIC, "", SHUTDOWN), (SHUTDOWN, f"a {SHUTS_DOWN}", "")]),
+    ],
+)
+def test_the_promises_hold_with_orderly_shutdowns(faults):
+    events = search(ModelWithShutdowns(), faults).events
+    assert all(fault[2:] in "\n".join(events) for fault in faults)
+
+
+def test_rule_17_a_copy_that_says_detached_after_its_shutdown_gets_the_holes_of_a_crashed_holder(monkeypatch):
+    without(monkeypatch, trusts_shutdowns=False)
+    with pytest.raises(Counterexample, match=LOST):
+        search(ModelWithShutdowns(), [PANIC, SHUTDOWN])
+
+
+def test_rule_17_a_copy_that_has_stayed_current_must_not_meet_a_frozen_owner(monkeypatch):
+    real = steps._must_not_meet_yet
+
+    def ignoring_the_owner(orders, seen):
+        return real(replace(orders, pair=replace(orders.pair, owner="")), seen)
+
+    monkeypatch.setattr(steps, "_must_not_meet_yet", ignoring_the_owner)
+    with pytest.raises(Counterexample, match=LOST):
+        search(ModelWithShutdowns(), [SHUTDOWN, ""], healing=False)
+
+
+def test_rule_17_needs_the_new_release_only_on_the_host_that_shuts_down():
+    assert SHUTS_DOWN in search(ModelWithShutdowns(of_old_release=[0]), [PANIC, SHUTDOWN]).events
+    with pytest.raises(Counterexample, match=LOST):
+        search(ModelWithShutdowns(of_old_release=[1]), [PANIC, SHUTDOWN])
+
+
+@pytest.mark.parametrize("old", nightly([0, 1]))
+def test_hosts_of_two_releases_shut_down_and_crash_beside_each_other(old):
+    for first in (SHUTDOWN, f"a {SHUTS_DOWN}", BOTH):
+        assert first[2:] in search(ModelWithShutdowns(of_old_release=[old]), [first, ""]).events
+
+
+@pytest.mark.parametrize("faults", [(BOTH,), (BOTH, "a loses the link"), *nightly([("", "")])])
+def test_the_promises_hold_if_an_unused_pair_crashes_at_the_end_of_a_resync(faults):
+    assert f"does: {Do.RESYNC_ALL.value}" in search(ModelOfUnusedPair(), faults).events
+
+
+def test_rule_18_needs_the_new_release_only_on_the_source():
+    assert BLACKOUT in search(ModelOfUnusedPair(of_old_release=[1]), [BOTH]).events
+
+
+def test_rule_18_copies_that_meet_as_equals_keep_their_holes(monkeypatch):
+    without(monkeypatch, leads=False)
+    with pytest.raises(Counterexample, match=LOST):
+        search(ModelOfUnusedPair(), [BOTH], healing=False)
+    with pytest.raises(Counterexample, match=STUCK):
+        search(ModelWithShutdowns(), ["a releases", BOTH])
+
+
+def test_rule_18_a_resync_from_either_copy_spreads_the_holes(monkeypatch):
+    without(monkeypatch, leads=True)
+    with pytest.raises(Counterexample, match=LOST):
+        search(ModelOfUnusedPair(), [BOTH], healing=False)
