@@ -37,7 +37,11 @@ def node(name, plugins, **attributes):
 
 
 def successor(lost, other=None):
+    """The lost node is None if the cluster has forgotten it."""
+
     def get(path, **parameters):
+        if path == "/v1/nodes":
+            return [{"ID": "b", "Name": "b", "Status": "ready"}]
         if path.endswith("fence-device"):
             raise HttpError(404, "no device")
         if path.startswith("/v1/plugin/"):
@@ -45,7 +49,8 @@ def successor(lost, other=None):
         members = {"Members": [{"Addr": "10.0.0.2"}, {"Addr": "db.example"}, {"Addr": "203.0.113.9"}]}
         return {"/v1/node/a": lost, "/v1/node/b": other, "/v1/agent/members": members}.get(path, [])
 
-    return successors.of_node(SimpleNamespace(get=get), "a", "a")
+    client = SimpleNamespace(get=get)
+    return successors.of_node(client, "a", "a") if lost else successors.of_unlisted_node(client, "a", was_node=True)
 
 
 @pytest.mark.parametrize(
@@ -77,6 +82,13 @@ def test_a_host_that_has_reported_less_gets_the_storage_of_another_host_and_its_
     found = successor(node("a", [replicated("")], **{RESETS: "true"}), node("b", [replicated("20GiB")]))
     assert found.options == ["--replicated", "20GiB", "--reset-on-failure"]
     assert found.remarks[0].endswith("so the line has that of b.")
+
+
+@pytest.mark.parametrize(("address", "more"), [("10.0.0.8", []), ("10.99.0.2", ["--replicate-on", "ADDRESS"])])
+def test_a_forgotten_node_gets_the_storage_of_another_host_but_not_its_address(address, more):
+    found = successor(None, node("b", [replicated("20GiB", address)]))
+    assert found.options == ["--replicated", "20GiB", *more]
+    assert (found.remarks[0].endswith("so the line has that of b."), len(found.remarks)) == (True, 1 + bool(more))
 
 
 def test_a_shared_group_beside_an_own_group_gets_a_command_of_its_own():

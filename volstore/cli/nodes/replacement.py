@@ -124,7 +124,9 @@ def _wait_until_down(client: SyncClient, host: _Host) -> None:
 
 
 def _successor(client: SyncClient, host: _Host) -> successors.Successor:
-    return successors.of_node(client, host.node_id, host.name) if host.is_listed else successors.of_unknown_node()
+    if host.is_listed:
+        return successors.of_node(client, host.node_id, host.name)
+    return successors.of_unlisted_node(client, host.name, was_node=bool(host.node_id))
 
 
 def _last_copies(client: SyncClient, host: _Host) -> str:

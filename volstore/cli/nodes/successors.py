@@ -36,7 +36,37 @@ class Successor:
 
 def of_node(client: SyncClient, node_id: str, name: str) -> Successor:
     """Call this while the node is still listed. Raises ClientError."""
-    node, successor = client.get(f"/v1/node/{segment(node_id)}"), Successor()
+    successor = _with_storage_of(client, client.get(f"/v1/node/{segment(node_id)}"), name)
+    if device := _fence_device(client, node_id):
+        successor.has_fence_device = True
+        setting = command_line("node fence-device set", name, device["Program"])
+        successor.steps.append(f"Then give {name} its fence device again, with the device's options:\n  {setting} …")
+    successor.steps += _installs(client, node_id, name)
+    return successor
+
+
+def of_unlisted_node(client: SyncClient, name: str, *, was_node: bool) -> Successor:
+    """The leader forgets a node without copies that has been down for long, and only its token says that the host
+    `was_node`. After an interrupted command, not even that is known. Raises ClientError."""
+    living = [row for row in client.get("/v1/nodes") if row["Status"] == "ready"] if was_node else []
+    if not living:
+        example = "--replicated 50GiB --reset-on-failure"
+        return Successor(remarks=[f"If the lost host was a node, add its options for storage, such as {example}."])
+    model = client.get(f"/v1/node/{segment(min(living, key=lambda row: row['Name'])['ID'])}")
+    successor = _with_storage_of(client, model, name)
+    if "--replicate-on" in successor.options:  # That is the other host's address.
+        position = successor.options.index("--replicate-on") + 1
+        address, successor.options[position] = successor.options[position], "ADDRESS"
+        successor.remarks.remove(_about_address(address))
+        successor.remarks.append(f"In place of ADDRESS, write the fresh host's address in the network of {address}.")
+    successor.remarks.insert(
+        0, f"The cluster has forgotten this node's storage, so the line has that of {model['Name']}."
+    )
+    return successor
+
+
+def _with_storage_of(client: SyncClient, node: Row, name: str) -> Successor:
+    successor = Successor()
     servers = [str(member["Addr"]).strip("[]") for member in client.get("/v1/agent/members")["Members"]]
     each = [_options(client, node, plugin_id, servers, successor.remarks) for plugin_id in _plugin_ids(node)]
     # --shared holds for all volume groups of a command, so a host with both kinds needs a second command.
@@ -47,18 +77,7 @@ def of_node(client: SyncClient, node_id: str, name: str) -> Successor:
         else:
             successor.options += options
     successor.remarks += _preparations([word for options in each for word in options])
-    if device := _fence_device(client, node_id):
-        successor.has_fence_device = True
-        setting = command_line("node fence-device set", name, device["Program"])
-        successor.steps.append(f"Then give {name} its fence device again, with the device's options:\n  {setting} …")
-    successor.steps += _installs(client, node_id, name)
     return successor
-
-
-def of_unknown_node() -> Successor:
-    """The leader forgets a node that has been down for long, and a repeated command has removed the node already."""
-    remark = "If the lost host was a node, add its options for storage, such as --replicated 50GiB --reset-on-failure."
-    return Successor(remarks=[f"{remark} The cluster doesn't know them."])
 
 
 def _plugin_ids(node: Row) -> list[str]:
@@ -112,7 +131,11 @@ def _preparations(words: Sequence[str]) -> Iterator[str]:
         elif option == "--shared-dir":
             yield f"The fresh host needs the shared folder {value}."
         elif option == "--replicate-on":
-            yield f"If the fresh host doesn't have the address {value}, give its own address with --replicate-on."
+            yield _about_address(value)
+
+
+def _about_address(address: str) -> str:
+    return f"If the fresh host doesn't have the address {address}, give its own address with --replicate-on."
 
 
 def _fence_device(client: SyncClient, node_id: str) -> Row | None:
@@ -134,7 +157,7 @@ def _installs(client: SyncClient, node_id: str, name: str) -> Iterator[str]:
         others = [row for row in service["Standbys"] if row["NodeID"] != node_id]
         if others == service["Standbys"] and (namespace, volume) not in copies:
             continue
-        lead = f"Then bring the own files of the service {volume} to {name}, and install the service there"
+        lead = f"Then copy the files that the service {volume} needs to {name}, and install the service there"
         if line := install_line(namespace, volume):
             yield f"{lead}:\n  {line}"
         elif others := [row for row in others if _is_up(client, row["NodeID"])]:
