@@ -32,6 +32,7 @@ from volstore.linux.process.children import pidfd_open
 from volstore.node import lifeline
 from volstore.node.backups.jobs import BackupJobs
 from volstore.node.backups.program import ResticWatch
+from volstore.node.early_mounts import EarlyMountWatch
 from volstore.node.fencing import FenceWork
 from volstore.node.frontends.claiming import Claiming, OwnAllocations
 from volstore.node.frontends.control import Control
@@ -184,9 +185,9 @@ async def _parts(node: _Node) -> list[Part]:
     own_disk = OwnDiskWatch(settings.state_dir, changed.set)
     names = VolumeNames(registry, settings.engine_namespace, settings.state_dir)
     local_volumes = LocalVolumeWatch(names.is_listed, changed.set)
-    last_boot = LastBoot(settings.state_dir, boot_id)
+    last_boot, early_mounts = LastBoot(settings.state_dir, boot_id), EarlyMountWatch(changed.set)
     of_host = attributes() | last_boot.attributes()
-    about = partial(_about, settings, of_host, host_volumes, refresh, restic, own_disk, local_volumes)
+    about = partial(_about, settings, of_host, host_volumes, refresh, restic, own_disk, local_volumes, early_mounts)
     registration = Registration(registry, reconciler.plugins.all, about, changed)
     if node.has_device:
         registration.heartbeats.hurry()
@@ -240,6 +241,7 @@ async def _parts(node: _Node) -> list[Part]:
         restic,
         own_disk,
         last_boot,
+        early_mounts,
         Control(
             settings.socket, mounting, holds, standbys, stopping, refused, group_locks, usages.shown, status, _ready
         ),
@@ -284,6 +286,7 @@ def _about(
     restic: ResticWatch,
     own_disk: OwnDiskWatch,
     local_volumes: LocalVolumeWatch,
+    early_mounts: EarlyMountWatch,
 ) -> dict[str, Any]:
     """Return the fields of the node's registration, apart from its plugins."""
     return {
@@ -300,6 +303,7 @@ def _about(
             **restic.attributes(),
             **own_disk.attributes(),
             **local_volumes.attributes(),
+            **early_mounts.attributes(),
             ATTRIBUTE: str(settings.fence_dir),
             GROUPS_ATTRIBUTE: "true",
             STAYS_APART: "true",

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from volstore.api.health import registry_backups
+from volstore.api.health.early_mounts import of_early_mounts
 from volstore.api.health.flapping import Flapping
 from volstore.api.health.local_volumes import of_local_volumes
 from volstore.api.health.notifications import of_notifications
@@ -159,6 +160,7 @@ CHECKS = [
     Check(lambda seen: seen.flapping.problems(seen.state)),
     Check(lambda seen: of_versions(seen.state, seen.servers, seen.now), _of_no_volume, only_notices=True),
     Check(lambda seen: of_local_volumes(seen.state), _of_no_volume, only_notices=True),
+    Check(lambda seen: of_early_mounts(seen.state), _of_no_volume),
     Check(lambda seen: renewal_problems(seen.state), _of_no_volume),
     Check(lambda seen: of_notifications(seen.state, seen.servers)),
     Check(

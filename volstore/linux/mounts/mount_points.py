@@ -27,20 +27,27 @@ def configured(fstab: Path = FSTAB, unit_directories: Iterable[Path] = UNIT_DIRE
 
     The mount points themselves aren't touched: their file systems may be dead, or a look may trigger an automount.
     """
-    return {path for path, _, _ in _entries(fstab, unit_directories)}
+    return {_resolved(path) for path, _, _ in _entries(fstab, unit_directories)}
 
 
 def lacking_netdev(path: str, fstab: Path = FSTAB, unit_directories: Iterable[Path] = UNIT_DIRECTORIES) -> list[Path]:
     """Return the files that mount a volume at this path without the option _netdev, and so too early in a boot."""
+    return [file for point, file in all_lacking_netdev(fstab, unit_directories) if _resolved(point) == path]
+
+
+def all_lacking_netdev(
+    fstab: Path = FSTAB, unit_directories: Iterable[Path] = UNIT_DIRECTORIES
+) -> list[tuple[str, Path]]:
+    """Return each mount point without _netdev, and its file. No link is resolved, because that could hang."""
     entries = _entries(fstab, unit_directories)
-    return [file for point, options, file in entries if point == path and "_netdev" not in options.split(",")]
+    return [(point, file) for point, options, file in entries if "_netdev" not in options.split(",")]
 
 
 def _entries(fstab: Path, unit_directories: Iterable[Path]) -> list[tuple[str, str, Path]]:
     """Return the mount point, the options and the file of each of volstore's lines and mount units."""
     units = (file for directory in unit_directories for file in directory.glob("*.mount"))
     entries = (*((path, options, fstab) for _, path, options in _of_fstab(fstab)), *_of_units(units))
-    return [(_resolved(path), options, file) for path, options, file in entries if path.startswith("/")]
+    return [(path, options, file) for path, options, file in entries if path.startswith("/")]
 
 
 def written_options(source: str, path: str, command: Sequence[str], fstab: Path = FSTAB) -> list[str]:
