@@ -171,8 +171,8 @@ class Site:
     def ran(self, verb):
         return [command[1:] for command in self.commands if command[0] == verb]
 
-    async def open(self, folder):
-        return Repository(self), await Repository(self).look()
+    async def open(self, folder, needed=""):
+        return Repository(self), await Repository(self).look(needed=needed)
 
     async def open_for_backup(self, entry, *, may_create):
         assert not may_create
@@ -357,6 +357,38 @@ async def test_a_snapshot_that_the_target_withholds_has_not_vanished(site):
     with pytest.raises(ResticFailed, match="can't read from the target"):
         await site.prune(A)
     assert site.ran("forget") == []
+
+
+async def test_a_withheld_snapshot_blocks_only_the_restore_of_its_own_backup(site):
+    site.unseen, site.warnings = B, [REFUSED, "Ignoring a snapshot"]
+    assert await site.restore(A) == Report()
+    with pytest.raises(ResticFailed, match="can't read from the target"):
+        await site.restore(B)
+
+
+def strict_restic(site, cause):
+    """Let `snapshots` fail at the snapshot B, as it does in restic after 0.19."""
+
+    async def run(verb, *arguments, **how):
+        asked = [one for one in site.snapshots if one.id in arguments] or site.snapshots
+        if verb == "list":
+            return Output(lines=[one.id for one in site.snapshots])
+        if data(B) in asked:
+            raise ResticFailed("", FAILED, Output(complaints=[f"failed to load snapshot {B[:8]}: {cause}"]))
+        return Output(lines=[msgspec.json.encode(asked).decode()])
+
+    site.run = run
+    return Repository(site)
+
+
+async def test_a_restic_that_fails_at_a_snapshot_is_asked_for_the_others(site):
+    listing = await strict_restic(site, ROTTEN).look()
+    assert (list(listing.good), listing.is_complete, listing.leftovers()) == ([A], False, [])
+    assert list((await strict_restic(site, REFUSED).look(needed=A)).good) == [A]
+    with pytest.raises(ResticFailed, match="can't read from the target"):
+        await strict_restic(site, REFUSED).look()
+    site.snapshots = [data(B)]
+    assert (await strict_restic(site, ROTTEN).look()).snapshots == {}
 
 
 async def test_a_target_that_goes_away_during_a_check_is_not_damaged(site):

@@ -22,10 +22,16 @@ _REMOVED_MEANWHILE = re.compile("not exist|no such file")
 _CONCLUDED = re.compile("not found in (repository|index)|is damaged|missing from|packs from index missing|Unknown blob")
 _DAMAGED_PARENT = re.compile(r"tree [0-9a-f]{64} could not be loaded")
 """A backup reports this like a file of the volume that it can't read."""
+_UNREADABLE_SNAPSHOT = re.compile(r"failed to load snapshot ([0-9a-f]{8,64})")
 
 
 def has_unreadable_lock(output: Output) -> bool:
     return any("invalid lock file" in line for line in output.complaints)
+
+
+def unreadable_snapshots(output: Output) -> tuple[str, ...]:
+    """Return the beginnings of the IDs of the snapshots that restic couldn't read."""
+    return tuple(id for line in output.complaints for id in _UNREADABLE_SNAPSHOT.findall(line))
 
 
 def failed_downloads(output: Output) -> list[str]:

@@ -140,7 +140,7 @@ class BackupJobs:
         return _report(save, listing, made=made, why_inconsistent=why, may_be_parent=reading.may_be_parent, rival=rival)
 
     async def _restore(self, job: Job, target: Target, restore: Restore) -> Report:
-        repository, listing = await target.open(restore.folder)
+        repository, listing = await target.open(restore.folder, restore.id)
         if restore.id not in listing.good:
             return _report(restore, listing, damage=f"{repository.place} has lost the backup {restore.id[:8]}")
         try:

@@ -48,6 +48,8 @@ otherwise hold up the node's other jobs for ten minutes each."""
 _EMPTY_FILE = ".volstore-empty"
 """restic makes no snapshot of nothing. So the data of an empty volume has this file, which a restore leaves out."""
 _REPEATS = 5
+_IDS_AT_ONCE = 1000
+"""So many IDs of snapshots fit into any command line."""
 _VANISHED = re.compile("no such file or directory|stale (NFS )?file handle")
 _NO_LABELS = "--exclude-xattr=security.selinux"
 """SELinux's labels belong to the host. restic fails if it has to remove one that a backup lacks."""
@@ -108,25 +110,55 @@ class Repository:
     async def create(self) -> None:
         await self._run("init", patience=OPEN_SECONDS)
 
-    async def look(self, patience: float | None = None) -> Listing | None:
+    async def look(self, patience: float | None = None, *, needed: str = "") -> Listing | None:
         """Return the repository's snapshots, or None if there is no repository. This writes nothing, so it also works
         with a target that is full or locked.
 
         The target is always asked which snapshots it has, but a snapshot that is in the cache isn't downloaded again,
         because each costs a request. `check` has no cache, and so finds a snapshot that has gone bad in the target.
+
+        A snapshot that the target withholds is an error, because its backup would otherwise seem to have vanished. That
+        doesn't matter to a caller that wants only the backup `needed`, as long as that backup is there.
         """
         try:
-            output = await self._run("snapshots", "--json", "--no-lock", patience=patience or OPEN_SECONDS)
+            snapshots, warnings = await self._snapshots(patience or OPEN_SECONDS)
         except ResticFailed as error:
             if error.code == NO_REPOSITORY:
                 return None
             raise
-        # restic exits with 0 although it has skipped snapshots.
-        is_complete = not any(line.startswith("Ignoring") for line in output.complaints)
-        if not is_complete and (failed := complaints.failed_downloads(output)):
-            raise self._not_handed_over(failed, output)  # Otherwise those backups would seem to have vanished.
-        snapshots = _decoded(output, list[Snapshot], "list of snapshots")
-        return Listing(snapshots, is_complete=is_complete, folder=self._folder)
+        has_skipped = any(line.startswith("Ignoring") for line in warnings.complaints)
+        is_complete = not (has_skipped or complaints.unreadable_snapshots(warnings))
+        listing = Listing(snapshots, is_complete=is_complete, folder=self._folder)
+        if not is_complete and needed not in listing.good and (failed := complaints.failed_downloads(warnings)):
+            raise self._not_handed_over(failed, warnings)
+        return listing
+
+    async def _snapshots(self, patience: float) -> tuple[list[Snapshot], Output]:
+        """Return the snapshots that can be read, and restic's complaints about the others.
+
+        Up to 0.19, restic skips an unreadable snapshot. Later versions fail at the first such snapshot, so they are
+        asked again, for the other snapshots by their IDs.
+        """
+        found: list[Snapshot] = []
+        warnings = Output()
+        left: list[str] | None = None
+        while left is None or left:
+            asked = left[:_IDS_AT_ONCE] if left else []
+            try:
+                output = await self._run("snapshots", "--json", "--no-lock", *asked, patience=patience)
+            except (Damaged, ResticFailed) as error:
+                bad = complaints.unreadable_snapshots(error.output)
+                has_failed_otherwise = isinstance(error, ResticFailed) and error.code != FAILED
+                if not bad or has_failed_otherwise or (asked and not any(id.startswith(bad) for id in asked)):
+                    raise
+                warnings.complaints += error.output.complaints
+                left = left or (await self._run("list", "snapshots", "--no-lock", patience=patience)).lines
+                left = [id for id in left if not id.startswith(bad)]
+            else:
+                warnings.complaints += output.complaints
+                found += _decoded(output, list[Snapshot], "list of snapshots")
+                left = left[len(asked) :] if left else []
+        return found, warnings
 
     async def look_again(self) -> Listing:
         if (found := await self.look()) is None:
@@ -346,7 +378,7 @@ class Repository:
                 if error.code in (FAILED, INCOMPLETE) and (failed := complaints.failed_downloads(error.output)):
                     raise self._not_handed_over(failed, error.output, error.code) from None
                 raise
-            if arguments[0] not in ("snapshots", "init"):
+            if arguments[0] not in ("snapshots", "init") and arguments[:2] != ("list", "snapshots"):
                 # Files also go missing when the target goes away under restic. This call then raises the true cause.
                 await self.look_again()
             raise Damaged(self._restic.words(signs[:1]), error.output) from None

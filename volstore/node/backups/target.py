@@ -106,10 +106,11 @@ class Target:
             return found(damage=str(damage))
         return found(backups=tuple(listing.good.values())[-MOST_BACKUPS:], repaired=listing.repaired())
 
-    async def open(self, folder: str) -> tuple[Repository, Listing]:
-        """Return a repository that must exist, with its snapshots. Also raises Damaged."""
+    async def open(self, folder: str, needed: str = "") -> tuple[Repository, Listing]:
+        """Return a repository that must exist, with its snapshots. If the backup `needed` is among them, others may be
+        missing. Also raises Damaged."""
         repository = self.repository(folder)
-        if (found := await self._look(repository)) is None:
+        if (found := await self._look(repository, needed)) is None:
             await self._entries()
             raise _gone(repository)
         return repository, found
@@ -136,9 +137,9 @@ class Target:
         """Return another cluster's claim to a repository that `owner` takes for its own."""
         return _rival([entry for entry in await self._entries() if entry.folder == folder], owner)
 
-    async def _look(self, repository: Repository) -> Listing | None:
+    async def _look(self, repository: Repository, needed: str = "") -> Listing | None:
         try:
-            return await repository.look()
+            return await repository.look(needed=needed)
         except ResticFailed as error:
             if error.code != WRONG_PASSWORD:
                 raise
