@@ -15,7 +15,7 @@ from urllib.parse import urlencode
 import click
 
 from volstore.backup.archive import LAYOUT, LAYOUT_HEADER, BackupMeta, BadBackup, digest_header, unpack
-from volstore.backup.destinations import DestinationError, StoredBackup, destination_at, located, new_name
+from volstore.backup.destinations import Bucket, DestinationError, StoredBackup, destination_at, located, new_name
 from volstore.backup.pruning import prune, survey
 from volstore.cli_common import arguments
 from volstore.cli_common.output import Failed, Form, bytes_text, complain, echo, failing, fields, print_json, table
@@ -42,6 +42,11 @@ INCOMPLETE = 3
 """The command exits with this code if the backup may lack writes that its server has."""
 _NEWEST = {LAYOUT_HEADER: str(LAYOUT)}
 """The layout is asked for in a header, because an older server would refuse an unknown parameter."""
+_UNSEALED = (
+    "this backup isn't encrypted, so whoever can read the bucket has the cluster's secrets, such as the password of "
+    "the volumes' backups. Run `volstore keys create FILE`, and give each server that file as its backup_key_file: see "
+    '"Encrypted backups" in docs/recovery.md. Then save again, and delete this backup'
+)
 
 
 @click.group(cls=arguments.Group)
@@ -88,6 +93,8 @@ def save(client: SyncClient, file: str | None, stale: bool, from_log: bool, mome
     sealed = f", sealed under backup key {meta.key}" if meta.key else ""
     then = f", of {meta.time}," if moment else ""
     echo(f"State at index {meta.index}{then} saved to {place.address(name)}{sealed}")
+    if isinstance(place, Bucket) and not meta.key:
+        complain(f"Warning: {_UNSEALED}")
     if lacks:
         complain(f"Warning: {lacks}")
         raise click.exceptions.Exit(INCOMPLETE)

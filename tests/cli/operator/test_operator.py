@@ -33,8 +33,10 @@ from volstore.api.operator.endpoints import operator_routes
 from volstore.api.routes import api_server
 from volstore.backup.archive import BackupMeta, pack
 from volstore.backup.sealed import BackupKeys
+from volstore.cli import backups
 from volstore.cli.operator.health import risk_of_restarting
 from volstore.cli.volumes import overview
+from volstore.client import SyncClient
 from volstore.core.legacy.fall_backs import RegisterVolumesV2
 from volstore.core.nodes.commands import DeleteNode
 from volstore.http.server.settings import HttpSettings
@@ -370,7 +372,7 @@ async def test_a_backup_goes_to_a_bucket_and_back(
     with bucket(monkeypatch) as name:
         to = f"s3://{name}/volstore"
         saved = await cli("operator", "snapshot", "save", to)
-        assert (saved.code, saved.stderr) == (0, "")
+        assert (saved.code, saved.stderr.partition(",")[0]) == (0, "Warning: this backup isn't encrypted")
         address = saved.stdout.split()[-1]
         assert address.startswith(f"{to}/volstore-")
         assert files() == []
@@ -382,6 +384,9 @@ async def test_a_backup_goes_to_a_bucket_and_back(
         assert refused.stderr == f"{to} is a folder of backups; its newest one is {address}\n"
         assert "restored, at index" in (await cli("operator", "snapshot", "restore", address)).stdout
         assert (await cli("operator", "backup", "prune", "-keep=1h", to)).stdout == ""
+        content, meta = (await asyncio.to_thread(backups.fetch, SyncClient()))[:2]
+        monkeypatch.setattr(backups, "fetch", lambda *_, **__: (content, replace(meta, key="0a"), ""))
+        assert (await cli("operator", "snapshot", "save", f"{to}/sealed.snap")).stderr == ""
         missing = await cli("operator", "snapshot", "save", "s3://nowhere/x.snap")
         assert (missing.code, missing.stderr) == (1, "s3://nowhere/x.snap: there is no such bucket\n")
 
