@@ -101,6 +101,10 @@ def test_after_a_total_loss_the_recipe_brings_the_data_and_the_settings_back(tmp
         volstore volume delete db1 2>&1 | grep 'is protected'
         eval "$(grep -oP 'whole namespace, run .\\K[^`]+' told)"
         settings | grep '12 monthly'
+        within db1 'echo newer > table'
+        volstore volume backup create db1
+        volstore volume create old --from-backup db1
+        within old 'grep -x newer table'
 
         nsenter -m -t $agent sh -ec 'volstore mount --class default web /mnt/v; volstore unmount web' 2> warned
         grep 'Warning: volume web is created empty' warned

@@ -21,6 +21,7 @@ from volstore.api.health.dead_hosts import with_cures
 from volstore.api.health.server_hosts import NO_MAJORITY, holds_the_majority
 from volstore.api.health.views import ProblemView, problem_view
 from volstore.api.standbys import StandbyView, standby_view
+from volstore.api.volumes import began_empty
 from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.core.attachments.problems import STANDBYS_BLOCKED, of_queue
 from volstore.core.classes.rows import AUTOMATIC, MANUAL
@@ -122,7 +123,7 @@ def service_keys(state: State) -> set[Key]:
 
 def service_view(state: State, servers: Sequence[http.ServerView], key: Key) -> ServiceView:
     queue, service = state.standbys.of_volume(*key), state.standbys.service(key)
-    problems = [*of_queue(state, key), *of_service(state, key, time.time_ns())]
+    problems = [*of_queue(state, key), *of_service(state, key, time.time_ns()), *began_empty.of_service(state, key)]
     volume = state.volume(*key)
     claims = list(volume.write_claims.values())[:1] if volume is not None else []
     condition = _state_of(state, queue, problems)
@@ -192,8 +193,16 @@ async def _forget(call: http.Call) -> http.Reply:
     return (await http.commit(call, ForgetServiceVolume(call.query.namespace, call.path_id(MISSING_ID)))).reply()
 
 
+async def _with_findings(call: http.Call, command: AcceptServiceData) -> AcceptServiceData:
+    await call.barrier()
+    state = call.service.registry.state
+    service = state.standbys.queue_of((command.namespace, command.id))
+    return msgspec.structs.replace(command, findings=began_empty.findings(state, service))
+
+
 async def _accept(call: http.Call) -> http.Reply:
-    return (await http.commit(call, AcceptServiceData(call.query.namespace, call.path_id(MISSING_ID)))).reply()
+    command = AcceptServiceData(call.query.namespace, call.path_id(MISSING_ID))
+    return (await http.commit(call, command, _with_findings)).reply()
 
 
 LIST = http.Read(

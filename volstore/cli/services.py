@@ -155,7 +155,7 @@ def maintain(client: SyncClient, volume_id: str, detach: bool, wait: float) -> N
 @_VOLUME
 @connected
 def accept(client: SyncClient, volume_id: str) -> None:
-    """End the problems data-misplaced, volume-empty and data-stranded of the service that uses VOLUME.
+    """End the problems data-misplaced, volume-empty, data-stranded and service-began-empty of VOLUME's service.
 
     Use this if the service needs none of the data that health names, as with a cache, or if you have saved that data.
     This deletes nothing, but a move is then no longer refused because --rm would delete that data. The acceptance
@@ -178,7 +178,7 @@ def accept(client: SyncClient, volume_id: str) -> None:
 
 def _problems_of_data(client: SyncClient, volume_id: str) -> list[str]:
     problems = client.get(_path(volume_id))["Problems"]
-    kinds = "data-misplaced", "volume-empty", "data-stranded"
+    kinds = "data-misplaced", "volume-empty", "data-stranded", "service-began-empty"
     return [printable(one["Text"]) for one in problems if one["Kind"] in kinds]
 
 

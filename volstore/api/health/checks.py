@@ -18,7 +18,7 @@ from volstore.api.health.versions import of_versions
 from volstore.api.joining import renewal_problems
 from volstore.api.operator import health as servers
 from volstore.api.operator.cluster_admin import ServerStatus
-from volstore.api.volumes import ways_back
+from volstore.api.volumes import began_empty
 from volstore.core.attachments import problems as mounts
 from volstore.core.failover.problems import of_failover
 from volstore.core.group_locks.problems import of_group_locks
@@ -177,10 +177,10 @@ CHECKS = [
         only_notices=True,
     ),
     Check(
-        lambda seen: ways_back.of_empty_volumes(seen.state, seen.now),
-        lambda seen, volume: ways_back.of_empty_volume(seen.state, volume, seen.now),
-        only_notices=True,
+        lambda seen: began_empty.of_services(seen.state),
+        lambda seen, volume: began_empty.of_volume(seen.state, volume, seen.now),
     ),
+    Check(lambda seen: began_empty.notices(seen.state, seen.now), _of_no_volume, only_notices=True),
     Check(lambda seen: registry_backups.unencrypted(seen.state, seen.servers), _of_no_volume),
     Check(lambda seen: registry_backups.without_backup(seen.state, seen.servers), _of_no_volume, only_notices=True),
 ]

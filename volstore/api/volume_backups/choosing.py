@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 
 from volstore.api.lifecycle.operations import Waiting
+from volstore.api.volumes import began_empty
 from volstore.common.text import bytes_text
 from volstore.core.lifecycle.rows import DONE
 from volstore.core.rules import operations_in, quoted
@@ -42,9 +43,31 @@ async def choose(call: http.Call, name: str, command_for: Callable[[str], str]) 
     await call.barrier()
     if http.repeats(call):
         return name
-    registry, namespace, (volume_id, slash, _) = call.service.registry, call.query.namespace, name.partition("/")
-    if refusal := catalogue.target_refusal(registry.state, namespace):
+    if refusal := catalogue.target_refusal(call.service.registry.state, call.query.namespace):
         raise ApiError(*refusal)
+    volume_id = name.partition("/")[0]
+    chosen = _of_present_volume(call, name) or await _among_all(call, name, command_for)
+    check_rights(call, chosen.repository)
+    call.remarks.extend(_warnings(call.service.registry.state, volume_id, chosen))
+    return f"{volume_id}/{chosen.saved.id}"
+
+
+def _of_present_volume(call: http.Call, name: str) -> Listed | None:
+    """A volume's name means that volume's newest backup, whoever else has used the name. But whoever has let a volume
+    begin empty by mistake wants the older data, and must not get a backup of that mistake unasked."""
+    state = call.service.registry.state
+    if "/" in name or (volume := state.volume(call.query.namespace, name)) is None:
+        return None
+    life = catalogue.life_of(state, volume)
+    if not (own := [listed for listed in visible(call, name) if listed.repository.disk == life]):
+        return None
+    newest = _newest(own)
+    return None if began_empty.may_be_mistake(state, volume, newest.saved) else newest
+
+
+async def _among_all(call: http.Call, name: str, command_for: Callable[[str], str]) -> Listed:
+    """Return the only backup that the name can mean. Raises ApiError."""
+    registry, namespace, (volume_id, slash, _) = call.service.registry, call.query.namespace, name.partition("/")
     if registry.state.has(levels.BACKUP_OWNERS) and _is_management(call) and _may_be_outdated(call, name):
         why = await _read_anew(call, volume_id)
         if why and visible(call, name):
@@ -59,9 +82,7 @@ async def choose(call: http.Call, name: str, command_for: Callable[[str], str]) 
     unread = [row for row in _unreadable(call, volume_id) if not slash and ownership.source_of(row) not in volumes]
     if len(choices) + len(unread) > 1:
         raise must_choose(registry.state, name, choices, command_for, unread)
-    check_rights(call, choices[0].repository)
-    call.remarks.extend(_warnings(registry.state, volume_id, choices[0]))
-    return f"{volume_id}/{choices[0].saved.id}"
+    return choices[0]
 
 
 def visible(call: http.Call, name: str) -> list[Listed]:

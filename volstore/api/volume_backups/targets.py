@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import secrets
+import time
 from typing import Any
 
 from msgspec.structs import replace
@@ -15,6 +16,7 @@ from volstore.api.lifecycle.operations import DETACH, Waiting
 from volstore.api.lifecycle.volumes import answer
 from volstore.api.volume_backups.endpoints import BackupBegunView
 from volstore.api.volume_backups.views import READS, TARGETS, BackupTargetView, target_view
+from volstore.api.volumes import began_empty
 from volstore.core.rules import operations_in
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
@@ -133,7 +135,10 @@ def _read(call: http.Call) -> http.Query:
         if not call.caller.rights(state).acl.management:
             return target_view(state, row)
         damaged = {one.folder: one.damage for one in catalogue.shown_in(state, namespace) if one.damage}
-        return replace(target_view(state, row), other_namespaces=list(row.other_namespaces), damaged=damaged)
+        found = (*began_empty.of_services(state), *began_empty.notices(state, time.time_ns()))
+        empty = [problem.text for problem in found if problem.namespace == namespace]
+        others = list(row.other_namespaces)
+        return replace(target_view(state, row), other_namespaces=others, damaged=damaged, began_empty=empty)
 
     return TARGETS.watch_row(namespace, showing(view))
 

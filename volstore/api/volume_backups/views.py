@@ -40,10 +40,13 @@ class BackupTargetView(View):
     there; only a management token sees them. `Thinning` says which backups outlast `Keep`, like "4 weekly, 12 monthly".
     `Bandwidth` is a node's limit in bytes per second, or 0. `Risks` says why a folder is a bad place for backups.
     `Cluster` is the name under which other clusters list this cluster's backups. With `ReadOnly`, the namespace writes
-    nothing to the target. `Damaged` says for each damaged folder what is wrong; only a management token sees it."""
+    nothing to the target. `Damaged` says for each damaged folder what is wrong. `BeganEmpty` has a warning for
+    each volume that was created empty, although older data of its name exists. Only a management token sees those
+    two."""
 
     at: str
     bandwidth: int
+    began_empty: list[str]
     cluster: str
     damaged: dict[str, str]
     every: str
@@ -65,6 +68,7 @@ def target_view(state: State, row: Target) -> BackupTargetView:
         at=f"{row.at // 3600:02}:{row.at // 60 % 60:02}",
         cluster=ownership.cluster_name(state),
         damaged={},
+        began_empty=[],
         every=go_duration(row.schedule.every),
         is_read=catalogue.is_read(state, row),
         keep=go_duration(row.schedule.keep),

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import UTC, datetime
-from itertools import islice
 from typing import NamedTuple
 
 from volstore.common.text import command_line
@@ -18,25 +17,14 @@ from volstore.core.kept import snapshot_sources
 from volstore.core.kept.commands import suits
 from volstore.core.kept.keeping import in_remade_namespace
 from volstore.core.kept.rows import KeptVolume
-from volstore.core.lifecycle.disks import lives
 from volstore.core.lifecycle.rows import SECOND
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
-from volstore.core.problem import NOTICE, Problem, declare, label
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volume_backups import catalogue, ownership
 from volstore.core.volume_backups.catalogue import Listed
 from volstore.core.volumes.rows import Volume, dates
 
-BEGAN_EMPTY = declare(
-    "began-empty",
-    NOTICE,
-    "A volume was created empty, while the bin or the backups have older data of its name.",
-    "Stop what uses the volume before you get that data back. If the volume is meant to be new, this notice ends "
-    "after a week.",
-)
-_NOTICED_FOR = 7 * 24 * 3600 * SECOND
-_MOST_NOTICES = 20
 _NAMED = 3
 """Only so many disks in the bin are named, and the backups of so many volumes that have had the name."""
 
@@ -58,7 +46,7 @@ def ways_back(state: State, namespace: str, id: str, *, sees_all: bool = False) 
     return [
         *_from_the_bin(state, named, volume, sees_all=sees_all),
         *_from_snapshots(state, named, volume),
-        *_from_backups(state, named, volume, sees_all=sees_all),
+        *from_backups(state, named, volume, sees_all=sees_all),
     ]
 
 
@@ -115,12 +103,13 @@ def _from_snapshots(state: State, named: Volume, volume: Volume | None) -> Itera
         yield Way(f"in {len(rows)} snapshot(s), of which {rows[-1].name} is the newest", command)
 
 
-def _from_backups(state: State, named: Volume, volume: Volume | None, *, sees_all: bool) -> Iterator[Way]:
+def from_backups(state: State, named: Volume, volume: Volume | None, *, sees_all: bool = False) -> Iterator[Way]:
     life = catalogue.life_of(state, volume) if volume is not None else ()
     sources: dict[object, list[Listed]] = {}
-    for row in sorted(catalogue.shown_in(state, named.namespace), key=lambda row: row.create_index):
-        is_named = row.volume_id == named.id or row.disk == life
-        if is_named and row.staying and (sees_all or not ownership.is_former_tenants(state, row)):
+    rows = {row.id: row for row in state.volume_backups.repositories.of_name(named.namespace, named.id)}
+    rows |= {row.id: row for row in (catalogue.repositories_of(state, volume) if volume is not None else ())}
+    for row in sorted(rows.values(), key=lambda row: (row.create_index, row.id)):
+        if catalogue.is_shown(state, row) and row.staying and (sees_all or not ownership.is_former_tenants(state, row)):
             sources.setdefault(ownership.source_of(row), []).extend(Listed(row, saved) for saved in row.staying)
     names = [saved.name for backups in sources.values() for _, saved in backups]
     for backups in sorted(sources.values(), key=lambda backups: -backups[-1].saved.time)[:_NAMED]:
@@ -133,31 +122,11 @@ def _from_backups(state: State, named: Volume, volume: Volume | None, *, sees_al
         whose = whose or " of an earlier volume" * (volume is not None and row.disk != life)
         needs_hosts = volume is None and _is_replicated(state, saved.volume_class)
         hosts = " (add --hosts with the two hosts of its service)" * needs_hosts
+        # Another cluster that has begun to save this name later, such as a test cluster, has nothing that is missed.
+        began = min(listed.saved.time for listed in backups) * SECOND
+        is_later = volume is not None and bool(cluster) and began > dates(volume)[0]
         yield Way(
             f"in {count}{whose}, of which the {newest} is from {_date(saved.time)}{hosts}",
             advice("volume create" if volume is None else "volume revert", named, **{"from-backup": name}),
-            row.disk != life and not _is_scratch(state, saved.volume_class),
+            row.disk != life and saved.files > 0 and not is_later and not _is_scratch(state, saved.volume_class),
         )
-
-
-# A service that starts on an empty volume looks healthy, so only a notice can tell its owner of the older data.
-
-
-def of_empty_volumes(state: State, now: int) -> Iterator[Problem]:
-    keys = {(row.namespace, row.volume.id) for row in state.kept}
-    for row in state.volume_backups.repositories:
-        if row.backups and catalogue.volume_of(state, row) is None:
-            keys.add((row.namespace, row.volume_id))
-    volumes = filter(None, (state.volume(*key) for key in sorted(keys)))
-    return islice((found for volume in volumes for found in of_empty_volume(state, volume, now)), _MOST_NOTICES)
-
-
-def of_empty_volume(state: State, volume: Volume, now: int) -> Iterator[Problem]:
-    disk = state.lifecycle.disk_of(volume)
-    if disk is None or not disk.class_name or not disk.csi_name or volume.snapshot_id or volume.clone_id:
-        return
-    if lives.has_first_disk(state, volume) and now - dates(volume)[0] < _NOTICED_FOR:
-        key = volume.namespace, volume.id
-        if ways := "; ".join(str(way) for way in ways_back(state, *key) if way.is_older):
-            text = f"volume {label(key)} was created empty, although older data of that name is {ways}"
-            yield Problem(BEGAN_EMPTY, text, namespace=volume.namespace, volume_id=volume.id)

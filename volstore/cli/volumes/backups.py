@@ -366,6 +366,8 @@ def setup(
         has_moved = old["Target"] != found["Target"]
         also = f" Keep the former password too, for the backups in {old['Target']}." if has_moved else ""
         complain(f"Warning: the password has changed, and the former password doesn't open {found['Target']}.{also}")
+    for text in found.get("BeganEmpty", ()):
+        complain(f"Warning: {text}")
     if password:
         complain("Keep the password outside this cluster. Without it, nobody can read the backups.")
     if not (saved or found.get("ReadOnly")):

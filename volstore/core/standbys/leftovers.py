@@ -40,9 +40,9 @@ def _each_once(*some: Leftover) -> tuple[Leftover, ...]:
     return tuple({(each.node_id, each.name): each for each in some}.values())
 
 
-def after_acceptance(service: Service, present: Remarks) -> Service:
-    """Return the service's row once the owner has accepted the holder's `present` remarks, and all leftovers. Health
-    names empty volumes only if there is no other finding, so only then are they accepted."""
+def after_acceptance(service: Service, present: Remarks, further: Iterable[str]) -> Service:
+    """Return the service's row once the owner has accepted the holder's `present` remarks, the `further` findings, and
+    all leftovers. Health names empty volumes only if there is no other finding, so only then are they accepted."""
     known, shown = declared_service(service), present.finding or (EMPTY if present.is_empty else "")
-    accepted = filter(None, dict.fromkeys((*known.accepted, shown)))
+    accepted = filter(None, dict.fromkeys((*known.accepted, shown, *further)))
     return replace(known, accepted=tuple(accepted)[-_MOST_ACCEPTED:], stranded=(), disarmed=())

@@ -45,10 +45,12 @@ class ForgetServiceVolume(Command, frozen=True, tag="forget-service-volume"):
 
 
 class AcceptServiceData(Command, frozen=True, tag="accept-service-data"):
-    """Accept what health now says about the place of the data of the service that uses the volume `id`."""
+    """Accept what health now says about the place of the data of the service that uses the volume `id`.
+    `findings` are those that the leader has made, and not the service's holder."""
 
     namespace: str
     id: str
+    findings: tuple[str, ...] = ()
 
 
 _OwnersCommand = SetServiceState | ForgetServiceVolume | AcceptServiceData
@@ -162,7 +164,7 @@ def _accept(state: State, command: AcceptServiceData) -> Refusal | None:
             f"volstore run on node {holder.node_id} is too old to take an acceptance: upgrade volstore there, save the "
             "misplaced data, and restart the node agent and the service's unit",
         )
-    queue.put_service(state, leftovers.after_acceptance(service, present))
+    queue.put_service(state, leftovers.after_acceptance(service, present, command.findings))
     queue.settle(state, service.key)
     return None
 

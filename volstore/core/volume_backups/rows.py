@@ -313,13 +313,20 @@ class Plans(DueRows[Plan]):
 
 
 class Repositories(DueRows[Repository]):
-    """The table of repositories, which is also indexed by namespace and disk."""
+    """The table of repositories, which is also indexed by namespace and disk, and by the volume's ID."""
 
-    __slots__ = ("_by_disk",)
+    __slots__ = ("_by_disk", "_by_name")
 
     def __init__(self, tombstones: Tombstones, note: Note) -> None:
         super().__init__(REPOSITORY, "backup_repos", Repository, tombstones, note, grown(Repository, FullRepository))
         self._by_disk: Ordered[tuple[str, tuple[str, str, int], int, str]] = Ordered()
+        self._by_name: Ordered[tuple[str, str, str]] = Ordered()
+
+    def of_name(self, namespace: str, volume_id: str) -> list[Repository]:
+        keys = takewhile(
+            lambda key: key[:2] == (namespace, volume_id), self._by_name.starting((namespace, volume_id, ""))
+        )
+        return [self.rows[key[2]] for key in keys]
 
     def in_namespace(self, namespace: str) -> list[Repository]:
         keys = takewhile(lambda key: key[0] == namespace, self._by_disk.starting((namespace, _NO_DISK, 0, "")))
@@ -338,10 +345,12 @@ class Repositories(DueRows[Repository]):
     def _index(self, row: Repository) -> None:
         super()._index(row)
         self._by_disk.add((row.namespace, row.disk or _NO_DISK, row.create_index, row.id))
+        self._by_name.add((row.namespace, row.volume_id, row.id))
 
     def _unindex(self, row: Repository) -> None:
         super()._unindex(row)
         self._by_disk.remove((row.namespace, row.disk or _NO_DISK, row.create_index, row.id))
+        self._by_name.remove((row.namespace, row.volume_id, row.id))
 
 
 _NO_DISK = ("", "", 0)

@@ -1,0 +1,140 @@
+"""Finds the volumes that were created empty, although older data of their name exists.
+
+A service that starts on such a volume looks healthy, so only health can tell its owner of the older data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+
+from volstore.api.volumes.ways_back import Way, from_backups, ways_back
+from volstore.core.kept.rows import REVERTED
+from volstore.core.lifecycle.disks import lives
+from volstore.core.lifecycle.rows import SECOND
+from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
+from volstore.core.standbys.problems import all_volumes
+from volstore.core.standbys.rows import DeclaredService
+from volstore.core.standbys.states import service_command
+from volstore.core.state import State
+from volstore.core.store import levels
+from volstore.core.volume_backups import catalogue
+from volstore.core.volume_backups.rows import Saved
+from volstore.core.volumes.rows import Key, Volume, dates
+
+BEGAN_EMPTY = declare(
+    "began-empty",
+    NOTICE,
+    "A volume was created empty, while the bin or the backups have older data of its name.",
+    "Stop what uses the volume before you get that data back. If the volume is meant to be new, this notice ends "
+    "after a week.",
+)
+SERVICE_BEGAN_EMPTY = declare(
+    "service-began-empty",
+    PROBLEM,
+    "A service uses a volume that was created empty, while the backups have older data of its name.",
+    IN_TEXT,
+)
+_NOTICED_FOR = 7 * 24 * 3600 * SECOND
+_MOST_NOTICES = 20
+
+
+def _began_empty(state: State, volume: Volume) -> bool:
+    has_source = volume.snapshot_id or volume.clone_id
+    return lives.was_made_here(state, volume) and lives.has_first_disk(state, volume) and not has_source
+
+
+def _finding(volume: Volume) -> str:
+    """The form in which a service remembers an acceptance. A later volume of the same name has another index."""
+    return f"began empty at {volume.create_index}: {volume.id}"
+
+
+def _is_accepted(state: State, volume: Volume) -> bool:
+    """Every service is asked, because only its holder's inventory ties a container's volume to a service."""
+    finding = _finding(volume)
+    services = (one for one in state.standbys.services if isinstance(one, DeclaredService))
+    return any(one.namespace == volume.namespace and finding in one.accepted for one in services)
+
+
+def may_be_mistake(state: State, volume: Volume, saved: Saved) -> bool:
+    """Whether the volume's own backup `saved` is of a disk that began empty, and that the owner hasn't accepted. A
+    revert passes such backups on to the new disk, so the former disks in the bin count too."""
+    former = (row for row in state.kept.named(volume.namespace, volume.id) if row.why == REVERTED)
+    disks = [volume, *(row.volume for row in former if saved.time * SECOND < row.date)]
+    return any(_began_empty(state, one) for one in disks) and not _is_accepted(state, volume)
+
+
+def _older_ways(state: State, volume: Volume) -> list[Way]:
+    """A disk without a class may have been found under its name, and so may not have been empty."""
+    disk = state.lifecycle.disk_of(volume)
+    if disk is None or not disk.class_name or not _began_empty(state, volume):
+        return []
+    return [way for way in ways_back(state, volume.namespace, volume.id) if way.is_older]
+
+
+# The problem, for the volumes of services.
+
+
+def _volumes_at_risk(state: State, service: Key) -> Iterator[Volume]:
+    """Nobody could accept the problem below this level, so until then there is only the notice."""
+    if not (state.has(levels.REMARKS) and state.standbys.has_queue(service)):
+        return
+    row = state.standbys.service(service)
+    accepted = row.accepted if isinstance(row, DeclaredService) else ()
+    for volume in {volume.id: volume for volume in all_volumes(state, service)}.values():
+        has_older_backups = any(way.is_older for way in from_backups(state, volume, volume))
+        if has_older_backups and _finding(volume) not in accepted and _older_ways(state, volume):
+            yield volume
+
+
+def findings(state: State, service: Key) -> tuple[str, ...]:
+    """What the service must remember in order to end its present problems of this kind."""
+    return tuple(map(_finding, _volumes_at_risk(state, service)))
+
+
+def of_service(state: State, service: Key) -> Iterator[Problem]:
+    stop, start, accept = (service_command(verb, service) for verb in ("stop", "start", "accept"))
+    for volume in _volumes_at_risk(state, service):
+        ways = _older_ways(state, volume)
+        text = (
+            f"volume {label((volume.namespace, volume.id))} of a service was created empty, although older data of "
+            f"that name is {', and '.join(way.place for way in ways)}. To get that data back, run `{stop}`, then "
+            f"{' or '.join(f'`{way.command}`' for way in ways)}, and then `{start}`. If the volume is meant to be new, "
+            f"run `{accept}`"
+        )
+        yield Problem(SERVICE_BEGAN_EMPTY, text, namespace=volume.namespace, volume_id=volume.id)
+
+
+def of_services(state: State) -> Iterator[Problem]:
+    for service in state.standbys.services:
+        yield from of_service(state, service.key)
+
+
+# The notice, for all other volumes.
+
+
+def notices(state: State, now: int) -> Iterator[Problem]:
+    keys = {(row.namespace, row.volume.id) for row in state.kept}
+    for row in state.volume_backups.repositories:
+        if row.backups and catalogue.volume_of(state, row) is None:
+            keys.add((row.namespace, row.volume_id))
+    keys -= {(problem.namespace, problem.volume_id) for problem in of_services(state)}
+    volumes = filter(None, (state.volume(*key) for key in sorted(keys)))
+    return islice((found for volume in volumes for found in _notice(state, volume, now)), _MOST_NOTICES)
+
+
+def _notice(state: State, volume: Volume, now: int) -> Iterator[Problem]:
+    ways = "; ".join(map(str, _older_ways(state, volume))) if now - dates(volume)[0] < _NOTICED_FOR else ""
+    if ways and not _is_accepted(state, volume):
+        name = label((volume.namespace, volume.id))
+        text = f"volume {name} was created empty, although older data of that name is {ways}"
+        yield Problem(BEGAN_EMPTY, text, namespace=volume.namespace, volume_id=volume.id)
+
+
+def of_volume(state: State, volume: Volume, now: int) -> list[Problem]:
+    """Return the volume's problem, or else its notice."""
+    if not _older_ways(state, volume):
+        return []
+    key = volume.namespace, volume.id
+    problems = [one for one in of_services(state) if (one.namespace, one.volume_id) == key]
+    return problems or list(_notice(state, volume, now))
