@@ -35,7 +35,8 @@ def test_two_builds_have_the_same_bytes_and_all_that_the_program_needs(tmp_path:
     assert first == second
     (wheel,) = (tmp_path / "a").glob("*.whl")
     packed = set(zipfile.ZipFile(wheel).namelist())
-    links = ("drill/shipped", "shipped/helpers", "shipped/podman", "shipped/systemd")  # their files are packed
+    # The files behind these links are packed.
+    links = ("drill/shipped", "shipped/helpers", "shipped/needrestart", "shipped/podman", "shipped/systemd")
     beside = [f"volstore/{link}" for link in links]
     unused = (".md", ".ts")
     assert [name for name in sources if name not in packed and not name.endswith(unused)] == beside

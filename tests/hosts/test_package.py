@@ -26,6 +26,10 @@ def install(host):
     host.sh("cd /root; cp --parents /lib/systemd/system/volstore* package; dpkg-deb -b package; dpkg -i package.deb")
 
 
+def forbid(host, pattern):
+    host.write("/usr/sbin/policy-rc.d", f"#!/bin/sh\ncase $1 in {pattern}) exit 101; esac\n", "755")
+
+
 def restarted_by_upgrade(host):
     """Return the units whose processes an installation of the package has replaced, and what it printed."""
 
@@ -65,14 +69,31 @@ def test_an_upgrade_restarts_all_but_the_service_and_no_server_that_the_majority
     assert (units, "without a there would be 1 of 3 voters" in said) == (set(UNITS) - {"volstore"}, True)
     assert a.sh("pgrep -x sleep") == service
 
-    a.write("/usr/sbin/policy-rc.d", "#!/bin/sh\nexit 101\n", "755")
-    assert restarted_by_upgrade(a)[0] == set()
+    c.sh("systemctl start volstore")
+    for forbidden, restarted in (("*", set()), ("volstore", set(UNITS) - {"volstore"}), ("volstore-*", {"volstore"})):
+        forbid(a, forbidden)
+        assert restarted_by_upgrade(a)[0] == restarted
 
 
 def test_the_units_start_again_after_a_removal_as_by_an_upgrade_of_debian_and_only_a_purge_disables_them(lab):
     install(host := lab.host("a"))
     joining = re.search(r"volstore setup node --join \S+", typed(host, f"volstore setup server --host {host.address}"))
     typed(host, f"{joining[0]} --plugin dir")
+
+    # An earlier release didn't write the first drop-in, and the owner has made the second their own.
+    docker, memory = (
+        f"/etc/systemd/system/{name}.conf" for name in ("docker.service.d/volstore", "system.slice.d/10-volstore")
+    )
+    host.sh(f"rm {docker}; echo '# mine' > {memory}; systemctl daemon-reload")
+    forbid(host, "*")
+    units, said = restarted_by_upgrade(host)
+    assert (units, f"Wrote {docker}" in said, host.sh(f"cat {memory}")) == (set(), True, "# mine\n")
+    assert "Restarted volstore-dir.service, volstore-node.service" in host.run("volstore setup restart").stdout
+
+    forbid(host, "volstore")
+    assert "forbids stopping volstore.service" in host.sh("dpkg --remove volstore")
+    assert host.run(f"systemctl is-active {' '.join(UNITS)}").stdout.split() == ["active", "inactive", "inactive"]
+    host.sh("rm /usr/sbin/policy-rc.d; dpkg -i /root/package.deb; systemctl start volstore-node volstore-dir")
 
     host.sh("dpkg --remove volstore")
     assert states(host) == {"inactive"}

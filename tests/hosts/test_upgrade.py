@@ -52,8 +52,10 @@ def test_an_install_by_pip_is_upgraded_while_a_volume_is_in_use(lab, tmp_path):
     host.sh("systemd-run --unit writer sh -ec 'cd /srv/db; while echo line >> file; do sleep 0.2; done'")
 
     pull(clone)
-    typed(host, f"{_WITHOUT_INDEX}\n{printed_in_manual('/opt/volstore/bin/pip install --upgrade')}")
-    typed(host, printed_in_manual("systemctl try-restart"))
+    steps = printed_in_manual("/opt/volstore/bin/pip install --upgrade")
+    said = host.run(f"unset VOLSTORE_ADDR; {_WITHOUT_INDEX}\n{steps}").stdout
+    assert "Restarted volstore-dir.service, volstore-node.service" in said, said
+    typed(host, re.search("suits you, run `(.*?)`", said)[1])  # A lone server is restarted only by hand.
 
     assert host.sh("volstore version") != old_version
     installed = host.sh("cd /opt/volstore/lib/*/site-packages; find volstore cluster -name '*.py'").split()

@@ -218,9 +218,10 @@ def remove(yes: bool, force: bool, directory: Path | None, dry_run: bool) -> Non
 def restart() -> None:
     """Restart this machine's server, plugins and node agent after an upgrade.
 
-    The Debian package does this by itself. Volumes stay mounted, and services go on. Servers take turns, also if you
-    run the command on all of them at once. If the other servers would have no majority, the server isn't restarted, and
-    the exit code is 1.
+    The Debian package does this by itself. The command first renews the units and drop-ins that setup has written, and
+    adds those that are new. Volumes stay mounted, and services go on. Servers take turns, also if you run the command
+    on all of them at once. If the other servers would have no majority, the server isn't restarted, and the exit code
+    is 1.
     """
     from volstore.cli.operator.host_restart import restart_host
     from volstore.setup.machine import Machine

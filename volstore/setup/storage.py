@@ -56,6 +56,10 @@ class PluginSetup(Protocol):
     def from_options(self, machine: Machine, **options: Any) -> Sequence[Storage]:
         """Return the storages that the plugin's options of `volstore setup node` ask for. Raises click.UsageError."""
 
+    def adjust_host(self, machine: Machine) -> None:
+        """Give the host the settings that the plugin needs of other programs, if the plugin is set up here.
+        `volstore setup restart` calls this, so that an upgrade brings new settings. Raises Failed and OSError."""
+
     def left_behind(self, machine: Machine) -> Iterable[Path]:
         """List the sockets and locks that the plugin may leave when it stops. `volstore setup remove` deletes them."""
 

@@ -1,4 +1,4 @@
-"""The files that belong on a host beside the program: units, mount helpers, and podman's entry for the volume plugin.
+"""The files that belong on a host beside the program: units, mount helpers, and settings for podman and needrestart.
 
 They are written in deploy/, and the links in this folder bring them into the wheel. The units of a plugin are in that
 plugin's folder. Those that users also install by hand are links into deploy/systemd, because users copy deploy/ to
@@ -34,6 +34,7 @@ def files(units: str = "/etc/systemd/system", home: str = HOME) -> list[File]:
         ([*here.glob("systemd/*"), *plugin_units()], units, 0o644),
         (here.glob("helpers/*"), "/sbin", 0o755),
         (here.glob("podman/*"), "/etc/containers/containers.conf.d", 0o644),
+        (here.glob("needrestart/*"), "/etc/needrestart/conf.d", 0o644),
     )
     return [
         File(Path(directory, name), source.read_text().replace(HOME, home), mode)

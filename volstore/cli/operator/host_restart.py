@@ -1,4 +1,4 @@
-"""`volstore setup restart`: restarts a host's server, plugins and node agent, as the package does after an upgrade.
+"""`volstore setup restart`: renews a host's files, and restarts its server, plugins and node agent, after an upgrade.
 
 A tool may upgrade all hosts at once, and each host would then see that the two other servers are well. So the hosts
 queue up first. A host's place in the queue is a token without any right, and the oldest such token has the turn. Tokens
@@ -8,7 +8,9 @@ host dies.
 
 from __future__ import annotations
 
+import os
 import socket
+import subprocess
 import time
 from collections.abc import Callable
 from datetime import UTC, datetime
@@ -21,7 +23,8 @@ from volstore.common.text_files import Unreadable, read_text
 from volstore.server.config.config import ConfigError, load
 from volstore.setup.machine import Machine
 from volstore.setup.members import without
-from volstore.setup.services import Systemd, output_of
+from volstore.setup.services import Service, Systemd, output_of, program_for_units
+from volstore.setup.storage import plugin_setups
 
 _PLACE = "restart of the server "
 """The name of a place in the queue begins like this."""
@@ -30,33 +33,70 @@ _TURN_SECONDS, _SAFE_SECONDS, _START_SECONDS = 300.0, 10.0, 120.0
 """How long a host waits for its turn, then for the other servers, and then for its own server."""
 _PLACE_TTL = "10m"
 """This must be longer than those three waits together."""
+_POLICY, _FORBIDDEN = "/usr/sbin/policy-rc.d", 101
+"""With this program and this exit code, the owner of a Debian host forbids packages to restart a unit."""
 
 
 def restart_host(machine: Machine) -> None:
-    """Restart what runs. Raises Failed if the server must go on, after all the rest has been restarted."""
+    """Raises Failed if a step has failed, as when the server must go on, but only after all other steps."""
     Systemd(machine).check_rights()
-    try:
-        if _running("volstore.service"):
-            _restart_server(machine)
-    finally:
-        plugins = [unit.name.replace("@", "@*") for unit in shipped.plugin_units()]
-        if units := _running(*plugins, "volstore-node.service"):
-            output_of("systemctl", "try-restart", *units)
-            echo(f"Restarted {', '.join(units)}")
+    errors = []
+    for step in (_renew_files, _restart_server, _restart_node):
+        try:
+            step(machine)
+        except Failed as error:
+            errors.append(error.message)
+    if errors:
+        raise Failed("\n".join(errors))
 
 
-def _running(*patterns: str) -> list[str]:
-    """List the units that have a process. A unit that only orders a shutdown has none, and must not be restarted."""
+def _renew_files(machine: Machine) -> None:
+    """Write the units and drop-ins that a repeated setup would write. A host that was set up by hand is left alone."""
+    is_node = (machine.etc / "node.toml").exists() and (machine.lib / "node/token").exists()
+    if not (is_node or (machine.etc / "admin-token").exists()):
+        return
+    services = Systemd(machine)
+    program_for_units()
+    with machine.changing():
+        services.install()
+        if is_node:
+            services.adjust_host()
+            for plugin in plugin_setups().values():
+                plugin.adjust_host(machine)
+
+
+def _restart_node(machine: Machine) -> None:
+    plugins = [unit.name.replace("@", "@*") for unit in shipped.plugin_units()]
+    if units := _to_restart(*plugins, "volstore-node.service"):
+        output_of("systemctl", "try-restart", *units)
+        echo(f"Restarted {', '.join(units)}")
+
+
+def _is_forbidden(unit: str) -> bool:
+    """The policy binds the package's script, and not a person who types the command."""
+    if "DPKG_MAINTSCRIPT_NAME" not in os.environ or not os.access(_POLICY, os.X_OK):
+        return False
+    if subprocess.call([_POLICY, unit.removesuffix(".service"), "restart"], stdin=subprocess.DEVNULL) != _FORBIDDEN:
+        return False
+    complain(f"{_POLICY} forbids restarting {unit}. When it suits you, run `volstore setup restart`")
+    return True
+
+
+def _to_restart(*patterns: str) -> list[str]:
+    """List the units that have a process, and may be restarted. A unit that only orders a shutdown has none."""
     lines = output_of("systemctl", "list-units", "--plain", "--no-legend", "--state=running", *patterns).splitlines()
-    return [line.split()[0] for line in lines]
+    return [unit for unit in (line.split()[0] for line in lines) if not _is_forbidden(unit)]
 
 
 def _restart_server(machine: Machine) -> None:
+    if not _to_restart("volstore.service"):
+        return
     if not (machine.etc / "admin-token").exists():
         raise Failed(
             "Error: the server wasn't restarted, because it has no token from `volstore setup` to ask the others: use "
             "`volstore operator restart-plan`"
         )
+    Systemd(machine).check(Service("volstore", ()))
     try:
         config = load({}, {}, hostname=socket.gethostname(), config_file=str(machine.etc / "volstore.toml"))[0]
         secret = read_text(machine.etc / "admin-token").strip()

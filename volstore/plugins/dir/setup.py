@@ -53,6 +53,10 @@ def from_options(
     return storages
 
 
+def adjust_host(machine: Machine) -> None:
+    """This plugin needs no settings of other programs."""
+
+
 def left_behind(machine: Machine) -> list[Path]:
     """Other drivers may keep their sockets in the same directory, so only the IDs that setup has given are searched. On
     a real machine, systemd removes the socket of a shared folder's plugin."""

@@ -32,6 +32,10 @@ def from_options(machine: Machine, group_names: Sequence[str], *, shared: bool) 
     return [LvmStorage(machine, checked_name(name), shared=shared) for name in dict.fromkeys(group_names)]
 
 
+def adjust_host(machine: Machine) -> None:
+    """This plugin needs no settings of other programs."""
+
+
 def left_behind(machine: Machine) -> list[Path]:
     return [path for files in ("plugins/lvm-*/csi.sock*", "tickets/*", "locks/*/*") for path in machine.run.glob(files)]
 

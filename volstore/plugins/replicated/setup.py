@@ -103,6 +103,12 @@ def _in_place_of_lost_address(machine: Machine, token: JoinToken | None) -> str 
     return address_towards_servers(machine, token)
 
 
+def adjust_host(machine: Machine) -> None:
+    if machine.directory is None and (machine.etc / _SETTINGS).exists():
+        lvm_filter.add()
+        stop_agent_before_tunnel(machine, load(machine.etc / _SETTINGS).address)
+
+
 def left_behind(machine: Machine) -> list[Path]:
     run = machine.run
     return [*socket_in(run).parent.glob("csi.sock*"), *locks_in(run).glob("*"), stopping.notes_in(run)]
@@ -234,9 +240,7 @@ class ReplicatedStorage:
             complain(f"Warning: this is new storage. Replace each copy that the old storage had, with {_REPLACE}")
         elif not {segments.get(POOL_KEY) for segments in topologies.values()} - {pool, None}:
             echo("Replicated volumes can be made once a second host is set up with --replicated")
-        if self._machine.directory is None:
-            lvm_filter.add()
-            stop_agent_before_tunnel(self._machine, self._address)
+        adjust_host(self._machine)
         if self._resets:
             _start_resetting(self._machine)
         self.has_only_grown = grows and wanted == present
