@@ -170,7 +170,7 @@ nightly: $(READY)
 	$(MAKE) year LAB_DEBIAN=12
 	$(MAKE) year LAB_DEBIAN=13
 
-# The tables of docs/performance.md, as root: make bench ARGS="nomad mounts --write"
+# The tables of docs/reference/performance.md, as root: make bench ARGS="nomad mounts --write"
 bench: $(READY)
 	@$(BIN)/python -m tests.bench $(ARGS)
 

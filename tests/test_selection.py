@@ -31,7 +31,7 @@ def whole_folders(changed, graph):
         ("volstore/ui/index.html", "ui", "core hosts"),
         ("tests/hosts/test_fstab.py", "hosts", "node machines"),
         ("tests/process/agents.py", "process ui releases", "formats"),
-        ("docs/backups.md", "docs deploy", "core node"),
+        ("docs/guides/backups.md", "docs deploy", "core node"),
         ("requirements.lock", "core cluster node ui hosts machines", ""),
     ],
 )

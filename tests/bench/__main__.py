@@ -1,4 +1,4 @@
-"""Measures the tables of docs/performance.md, and further ones: all, or the parts that are named. Most need root.
+"""Measures the tables of docs/reference/performance.md, and further ones: all, or the named parts. Most need root.
 
 A missed budget is printed, but is no failure: other work on the machine affects the figures. A refused request
 ends its part with an error. The other parts still run, and the exit code is 1.
@@ -78,7 +78,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     add = parser.add_argument
     add("parts", nargs="*", metavar="PART", help=", ".join(PARTS))
-    add("--write", action="store_true", help="also replace those tables that docs/performance.md has")
+    add("--write", action="store_true", help="also replace those tables that docs/reference/performance.md has")
     add("--rounds", type=int, default=3, help="figures are medians of so many; quick cases get three times as many")
     add("--seconds", type=int, default=5, help="the length of each run of wrk")
     add("--scale", type=float, default=1, help="multiplies all sizes: 0.02 tries a bench")

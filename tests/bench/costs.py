@@ -60,7 +60,8 @@ T = TypeVar("T")
 
 SIZES = (60_000, PIECE_BYTES, FULL)
 MOST_TURN = 30.0
-"""A turn may take so many times as long as `_reference_work`. README.md derives this from the budget of 50 ms."""
+"""A turn may take so many times as long as `_reference_work`. docs/contributing/benchmarks.md derives this from
+the budget of 50 ms."""
 MOST_MEMORY = 4.0
 """Times the body."""
 FIXED_BYTES = 1536 * 1024

@@ -1,4 +1,4 @@
-"""Figures as tables: with their budgets for the terminal, and without them for docs/performance.md."""
+"""Figures as tables: with their budgets for the terminal, and without them for docs/reference/performance.md."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from importlib.metadata import version
 from pathlib import Path
 
-PAGE = Path(__file__).parents[2] / "docs/performance.md"
+PAGE = Path(__file__).parents[2] / "docs/reference/performance.md"
 
 Figures = dict[str, float]
 

@@ -102,7 +102,7 @@ MOUNTS = """
 ClaimVolume ClaimVolumeV1 ClaimVolumeV2 ClaimVolumeV3 JoinQueue JoinQueueAsJob JoinQueueWithOthers MoveVolume
 RegisterVolumes RegisterVolumesV1 RegisterVolumesV2 RegisterVolumesV3
 """
-"""These commands register or mount a disk, which docs/limits.md allows to whoever knows its ID and its secrets."""
+"""These commands register or mount a disk, which docs/guides/limits.md allows to whoever knows its ID and secrets."""
 NO_DISK = """
 AbandonRestore AddStorageClass AnswerQuestion BeginJob BeginRestore BootstrapAcl CancelVolumeOperation CommitRestore
 DeleteAllocation DeleteGroupClaim DeleteHostVolume DeleteNode DeregisterVolume DetachVolume DrawTicket JoinNode

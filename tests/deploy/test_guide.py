@@ -18,15 +18,15 @@ from tests.deploy.machines import ROOT, Machines, NoMachines
 from volstore.drill.targets.namespaces import missing
 
 WALKED = [
-    ("docs/install", "The Debian package"),
-    ("docs/init", "Write the servers' files"),
-    ("docs/init", "Set up the backup timer"),
-    ("docs/recovery", "Check the last backup"),
-    ("docs/init", "Renew the servers' certificates"),
-    ("docs/init", "Add and replace a server by hand"),
+    ("docs/guides/install", "The Debian package"),
+    ("docs/setups/init", "Write the servers' files"),
+    ("docs/setups/init", "Set up the backup timer"),
+    ("docs/setups/recovery", "Check the last backup"),
+    ("docs/setups/init", "Renew the servers' certificates"),
+    ("docs/setups/init", "Add and replace a server by hand"),
 ]
 if os.environ.get("WHOLE_GUIDE"):  # `make try-guide`: each start of a server costs seconds of the processor
-    WALKED[2:2] = [("docs/cluster", "Restart all servers"), ("docs/init", "A lost disk")]
+    WALKED[2:2] = [("docs/setups/cluster", "Restart all servers"), ("docs/setups/init", "A lost disk")]
 _BLOCK = re.compile(r"^```(sh)?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _END = "-- done\n"
 _HOME = "/home/you"

@@ -19,7 +19,11 @@ from volstore.cli_common.names import SECOND_NAMES
 
 ROOT = Path(__file__).parents[2]
 PAGES = (
-    *(f"docs/{page.name}" for page in sorted((ROOT / "docs").glob("*.md")) if page.name != "recipes.md"),
+    *(
+        str(page.relative_to(ROOT))
+        for page in sorted((ROOT / "docs").rglob("*.md"))
+        if page.parent.name != "contributing"
+    ),
     *("README.md", "CHANGELOG.md"),
 )
 """The pages for operators. The recipes for contributors are left out, as they show commands that they first add."""
@@ -34,7 +38,7 @@ def text_of(page: str) -> str:
     return (ROOT / "docs" / f"{page}.md").read_text(encoding="utf-8")
 
 
-@pytest.mark.parametrize("page", ["security", "recovery"])
+@pytest.mark.parametrize("page", ["setups/security", "setups/recovery"])
 def test_sessions_show_what_a_server_with_access_control_answers(page: str, tmp_path: Path) -> None:
     port, raft = free_ports(2)
     command = [sys.executable, "-m", "volstore", "agent", "--name", "s1", "--data-dir", "data"]
@@ -90,4 +94,6 @@ def test_each_alert_explains_itself() -> None:
         assert rule["labels"]["severity"] in ("warning", "critical"), rule["alert"]
         assert rule["annotations"]["summary"], rule["alert"]
         assert rule["annotations"]["action"], rule["alert"]
-    assert set(re.findall(r"`(Volstore\w+)`", text_of("monitoring"))) <= {rule["alert"] for rule in group["rules"]}
+    assert set(re.findall(r"`(Volstore\w+)`", text_of("guides/monitoring"))) <= {
+        rule["alert"] for rule in group["rules"]
+    }

@@ -45,7 +45,7 @@ _SERVER = """\
 
 These are the settings of `volstore agent`. The key `http_addr` is also the flag `--http-addr` and the variable
 `VOLSTORE_HTTP_ADDR`; a flag with another name is given beside its key. Some settings can
-[change without a restart](cluster.md#change-settings).
+[change without a restart](../setups/cluster.md#change-settings).
 """
 
 _NODE_AGENT = """\
@@ -73,14 +73,14 @@ read their names otherwise.
 def pages() -> dict[str, str]:
     """The text of each page, by its path from docs/."""
     settings = (f"{_MARK}\n", _SETTINGS, _SERVER, _settings(SETTINGS), _NODE_AGENT, _settings(NODE_SETTINGS))
-    by_hand, mark, _ = (DOCS / "monitoring.md").read_text(encoding="utf-8").partition(_MARK_OF_THE_REST)
+    by_hand, mark, _ = (DOCS / "guides/monitoring.md").read_text(encoding="utf-8").partition(_MARK_OF_THE_REST)
     assert mark, "monitoring.md has lost the line after which the kinds of problems are listed"
     metrics = _table(("metric", "type", "labels", "meaning"), map(_metric_row, _metrics()))
     kinds = f"## Kinds of problems\n\n{_kinds(PROBLEM)}\nThese kinds are notices:\n\n{_kinds(NOTICE)}"
     return {
-        "settings.md": "\n".join(settings),
-        "monitoring.md": f"{by_hand}{mark}\n\n{kinds}",
-        "metrics.md": f"{_MARK}\n\n{_METRICS}\n{metrics}",
+        "reference/settings.md": "\n".join(settings),
+        "guides/monitoring.md": f"{by_hand}{mark}\n\n{kinds}",
+        "reference/metrics.md": f"{_MARK}\n\n{_METRICS}\n{metrics}",
     }
 
 

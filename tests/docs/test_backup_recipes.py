@@ -35,13 +35,13 @@ LATER=$(date -d '12 hours' +%H:%M)
 
 
 def recipe(heading):
-    section = (DOCS / "backups.md").read_text().split(f"# {heading}\n")[1]
+    section = (DOCS / "guides/backups.md").read_text().split(f"# {heading}\n")[1]
     return section.split("```sh\n")[1].split("```")[0]
 
 
 def after_a_total_loss():
     """The commands for volumes from the page of tasks, with this test's target and volume."""
-    section = (DOCS / "tasks.md").read_text().split("# Three lost hosts\n")[1].split("\n#")[0]
+    section = (DOCS / "guides/tasks.md").read_text().split("# Three lost hosts\n")[1].split("\n#")[0]
     commands = "\n".join(re.findall(r"^ *\$ (volstore volume .*?) +# on a$", section, re.MULTILINE))
     return re.sub(r"s3:\S+", '"$TARGET"', commands).replace(" pg", " db1")
 

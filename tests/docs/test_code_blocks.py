@@ -29,7 +29,7 @@ def rewrapped(text):
 
 def test_every_code_block_has_its_lines():
     names = [name for name in tracked() if name.endswith(".md")]
-    assert "docs/cluster.md" in names
+    assert "docs/setups/cluster.md" in names
     assert [(name, line) for name in names for line in rewrapped((ROOT / name).read_text(encoding="utf-8"))] == []
 
 

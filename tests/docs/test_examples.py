@@ -19,10 +19,16 @@ from tests.pasted import PORT, Step, outputs, steps
 from tests.process.agents import free_ports, until
 
 ROOT = Path(__file__).parents[2]
-BESIDE_MAKE_RUN = ("README.md", "docs/api.md", "docs/cli.md", "docs/volumes.md", "docs/drivers.md")
+BESIDE_MAKE_RUN = (
+    "README.md",
+    "docs/reference/api.md",
+    "docs/reference/cli.md",
+    "docs/setups/volumes.md",
+    "docs/setups/drivers.md",
+)
 AS_ROOT = {
     "README.md": ("volstore volume restore ", "volstore volume create ", "volstore mount "),
-    "docs/nomad.md": ("volstore volume create ",),
+    "docs/setups/nomad.md": ("volstore volume create ",),
 }
 """Pages that start a node agent, each with the commands that its walk must contain."""
 
@@ -127,7 +133,7 @@ def test_each_command_of_the_real_cluster_says_where_it_runs():
 
 
 async def test_the_examples_in_python(started, capsys):
-    page = ROOT / "docs/api.md"
+    page = ROOT / "docs/reference/api.md"
     names: dict[str, Any] = {}
     examples = _PYTHON.findall(page.read_text(encoding="utf-8"))
     assert examples
@@ -142,7 +148,7 @@ async def test_the_examples_in_python(started, capsys):
 
 
 def test_the_public_modules_can_be_imported():
-    table = (ROOT / "docs/api.md").read_text(encoding="utf-8").partition("## Public modules")[2]
+    table = (ROOT / "docs/reference/api.md").read_text(encoding="utf-8").partition("## Public modules")[2]
     modules = re.findall(r"`((?:volstore|cluster)\.[\w.]+)`", table)
     assert "volstore.client" in modules
     assert [module for module in modules if importlib.util.find_spec(module) is None] == []

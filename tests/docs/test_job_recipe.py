@@ -55,7 +55,9 @@ has_stopped
 
 
 def test_the_job_runs_is_cancelled_and_gives_way_to_an_unmount(tmp_path):
-    recipe = (ROOT / "docs/recipes.md").read_text().partition("## Add a job on a node")[2].partition("\n## ")[0]
+    recipe = (
+        (ROOT / "docs/contributing/recipes.md").read_text().partition("## Add a job on a node")[2].partition("\n## ")[0]
+    )
     steps = _STEP.findall(recipe)
     assert len(steps) == recipe.count("```python") == 4
     tree = at_the_open_level()

@@ -93,4 +93,5 @@ def test_a_missing_file_or_heading_is_found(tmp_path):
 def test_the_readme_leads_to_the_index_and_the_index_to_every_page():
     index = ROOT / "docs/README.md"
     assert "docs/README.md" in links(ROOT / "README.md")
-    assert {page.name for page in index.parent.glob("*.md") if page != index} - set(links(index)) == set()
+    pages = {str(page.relative_to(index.parent)) for page in index.parent.rglob("*.md") if page != index}
+    assert pages - set(links(index)) == set()

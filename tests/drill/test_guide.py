@@ -17,7 +17,7 @@ from volstore.drill.targets.target import FaultKind
 from volstore.http.server.request_metrics import RequestFigures
 from volstore.tls.certificates import create_authority
 
-GUIDE = (Path(__file__).parents[2] / "docs" / "drills.md").read_text(encoding="utf-8")
+GUIDE = (Path(__file__).parents[2] / "docs/setups/drills.md").read_text(encoding="utf-8")
 
 
 def section(title: str) -> str:

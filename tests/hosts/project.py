@@ -21,7 +21,7 @@ from tests.hosts.lab import until
 from tests.hosts.switches import FENCE_PROGRAM, plug_into_switch, power_switch
 
 ADDRESS = "10.0.0.50"
-_EXAMPLE = (CHECKOUT / "docs" / "services.md").read_text().split("\n## Example: a Compose")[1].split("\n## ")[0]
+_EXAMPLE = (CHECKOUT / "docs/guides/services.md").read_text().split("\n## Example: a Compose")[1].split("\n## ")[0]
 _TICKS = 'while :; do echo "$HOST" >> {}; /bin/sleep 0.1; done &'
 """Each container notes its host's name on its volume ten times a second, so that two writers at once would show."""
 _DATABASE = f"""\

@@ -204,7 +204,9 @@ def test_the_manual_takes_over_a_docker_volume(backups):
     filling = "echo kept >/data/.file; ln /data/.file /data/link; chown -R 70:71 /data; chmod 750 /data"
     a.container("docker", "-v", "app-data:/data", "bb", "sh", "-ec", filling)
     a.sh("docker run -d --init --name app --network=none -v app-data:/data bb sleep 3000")
-    taking_over = recipe("mounting.md", "Take over a Docker volume").replace("IMAGE", "--network=none bb sleep 3000")
+    taking_over = recipe("setups/mounting.md", "Take over a Docker volume").replace(
+        "IMAGE", "--network=none bb sleep 3000"
+    )
     a.sh(taking_over)
     assert a.sh("docker exec app stat -c '%u:%g %a %h' /data /data/.file") == "70:71 750 2\n70:71 644 2\n"
     assert "container" in a.sh("volstore mounts")

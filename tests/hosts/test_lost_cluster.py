@@ -1,4 +1,4 @@
-"""The steps of docs/recovery.md for a lost cluster, on machines that `volstore setup` has made."""
+"""The steps of docs/setups/recovery.md for a lost cluster, on machines that `volstore setup` has made."""
 
 import re
 

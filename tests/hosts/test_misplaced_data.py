@@ -14,7 +14,7 @@ from tests.pasted import steps
 __all__ = ["hosts", "service"]
 
 INSTALL = re.search(r"^volstore service install .*?postgres:\S+", (CHECKOUT / "README.md").read_text(), re.M | re.S)[0]
-TASKS = (CHECKOUT / "docs/tasks.md").read_text()
+TASKS = (CHECKOUT / "docs/guides/tasks.md").read_text()
 
 
 def as_in_readme(service, image):

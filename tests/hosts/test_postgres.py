@@ -20,7 +20,7 @@ from tests.hosts.root import POSTGRESQL
 from tests.hosts.switches import FENCE_PROGRAM, plug_into_switch, power_switch
 from volstore.drill.hosts import disk as drill_disk
 
-EXAMPLE = (CHECKOUT / "docs" / "fencing.md").read_text().split("\n## Example: PostgreSQL")[1].split("\n## ")[0]
+EXAMPLE = (CHECKOUT / "docs/setups/fencing.md").read_text().split("\n## Example: PostgreSQL")[1].split("\n## ")[0]
 EXAMPLE = EXAMPLE.replace("/usr/lib/postgresql/15/bin", POSTGRESQL)
 ADDRESS, UNIT = "10.0.0.50", "volstore-run-pg"
 EXT4_IOC_SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, 2

@@ -1,4 +1,4 @@
-"""Follows docs/registry.md on three hosts with real systemd. The lab's hub is the reader's machine, and the proxy's."""
+"""Follows docs/guides/registry.md on three hosts with real systemd. The hub is the reader's machine, and the proxy's."""
 
 import json
 import os
@@ -74,8 +74,8 @@ def test_the_page_leads_to_a_registry_with_a_proxy_backups_and_a_drill(lab):
     (lab.directory / "deploy/proxy/haproxy.cfg").write_text(here("deploy/proxy/haproxy.cfg"))
 
     # The lab's hosts have the package, and tests/deploy/test_guide.py runs these same commands of the other page.
-    installing, *session = _steps(here("docs/registry.md"))
-    assert installing.command in here("docs/install.md")
+    installing, *session = _steps(here("docs/guides/registry.md"))
+    assert installing.command in here("docs/guides/install.md")
     script = "\n".join(f"{step.command}\nprintf '\\0'" for step in session)
     # Health fails while a new server catches up, or while the disk of a busy machine is slow.
     script = re.sub("^(.* operator health)$", r"until \1; do sleep 1; done", script, flags=re.M)

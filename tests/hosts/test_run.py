@@ -24,7 +24,7 @@ while :; do sleep 0.1; done
 
 def test_a_container_follows_its_volume(lab):
     (example,) = [
-        line for line in (CHECKOUT / "docs" / "services.md").read_text().splitlines() if "-- podman run" in line
+        line for line in (CHECKOUT / "docs/guides/services.md").read_text().splitlines() if "-- podman run" in line
     ]
     lab.start_server()
     a, b = lab.nodes("a", "b")

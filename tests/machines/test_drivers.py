@@ -1,4 +1,4 @@
-"""The recipes of docs/drivers.md, as printed, with the drivers in the folder that LAB_DRIVERS names.
+"""The recipes of docs/setups/drivers.md, as printed, with the drivers in the folder that LAB_DRIVERS names.
 
 That folder needs `nfsplugin`, `iscsiplugin`, `node` and `democratic-csi/`.
 """
@@ -14,7 +14,7 @@ from tests.hosts.host import CHECKOUT
 from tests.machines.cluster import until
 from tests.machines.lab import at_once
 
-PAGE = (CHECKOUT / "docs/drivers.md").read_text()
+PAGE = (CHECKOUT / "docs/setups/drivers.md").read_text()
 
 
 def install(request, section, places, export=""):

@@ -1,4 +1,4 @@
-"""The PostgreSQL example of docs/fencing.md, as printed, on two hosts with LVM on an iSCSI disk.
+"""The PostgreSQL example of docs/setups/fencing.md, as printed, on two hosts with LVM on an iSCSI disk.
 
 A client in the hub knows only the address that moves. It inserts rows all the time, and notes each committed row.
 """
@@ -15,7 +15,7 @@ from tests.machines import lvm
 from tests.machines.cluster import until
 from tests.machines.lab import SAN, at_once
 
-EXAMPLE = (CHECKOUT / "docs/fencing.md").read_text().split("\n## Example: PostgreSQL")[1].split("\n## ")[0]
+EXAMPLE = (CHECKOUT / "docs/setups/fencing.md").read_text().split("\n## Example: PostgreSQL")[1].split("\n## ")[0]
 BLOCKS = re.findall(r"^```\w+\n(.*?)^```$", EXAMPLE.replace("/usr/lib/postgresql/15/bin", POSTGRESQL), re.M | re.S)
 (CREATE_DATABASE,) = [block for block in BLOCKS if "initdb" in block]
 (INSTALL,) = [block for block in BLOCKS if "service install" in block]

@@ -6,7 +6,7 @@ from functools import partial
 from tests.hosts.host import CHECKOUT
 from tests.machines.lab import at_once
 
-QUICK_START = (CHECKOUT / "docs/quickstart.md").read_text()
+QUICK_START = (CHECKOUT / "docs/setups/nfs.md").read_text()
 
 
 def commands_in(page):

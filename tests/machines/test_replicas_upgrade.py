@@ -1,4 +1,4 @@
-"""A cluster of an old release is upgraded host by host, as docs/install.md says, while a replicated volume is used."""
+"""An old cluster is upgraded host by host, as docs/guides/install.md says, while a replicated volume is used."""
 
 import compileall
 import contextlib

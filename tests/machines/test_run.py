@@ -56,7 +56,7 @@ class Service:
 
 def test_the_manuals_container_finds_its_data_on_the_second_host(cluster, nodes):
     (example,) = [
-        line for line in (CHECKOUT / "docs" / "services.md").read_text().splitlines() if "-- podman run" in line
+        line for line in (CHECKOUT / "docs/guides/services.md").read_text().splitlines() if "-- podman run" in line
     ]
     at_once(*(guest.import_busybox for guest in nodes))
     line = example.replace("db1", "mydb1").removesuffix("mydb")

@@ -1,4 +1,4 @@
-"""docs/tasks.md on the README's cluster: each command prints what the page shows, and no commit is lost by mistake.
+"""docs/guides/tasks.md on three hosts: each command prints what the page shows, and no commit is lost by mistake.
 
 The scenarios run in this order, because each leaves the cluster as the next one needs it.
 """
@@ -17,7 +17,7 @@ from tests.machines.test_replicas_root_disks import SETTINGS
 from tests.machines.three_hosts import IMAGE, commands_of, turns_of
 from tests.pasted import steps
 
-PAGE = CHECKOUT / "docs/tasks.md"
+PAGE = CHECKOUT / "docs/guides/tasks.md"
 INSTALL = commands_of(3)[1][0]
 
 pytestmark = pytest.mark.skipif(not (shutil.which("restic") and shutil.which("rclone")), reason="no restic or rclone")

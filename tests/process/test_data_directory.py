@@ -56,7 +56,7 @@ async def test_a_disk_that_went_back_is_refused_by_name_and_an_empty_one_repairs
 
             reason = await until(refused, seconds=120, what="the refusal")
             assert f"{back.name!r} acknowledged index" in reason
-            reason += '. For the commands, see "A lost disk" in docs/recovery.md'
+            reason += '. For the commands, see "A lost disk" in docs/setups/recovery.md'
             _status, health = await get(session, f"{lead.url}/v1/operator/health")
             assert f"{back.name} is refused: {reason}" in health["Problems"], health
             for node in (lead, back):

@@ -74,7 +74,7 @@ async def test_a_nodes_files_hold_nothing_readable_and_its_keys_can_be_rotated(t
 async def test_clear_data_is_refused_until_the_operator_encrypts_it_as_the_guide_says(tmp_path: Path) -> None:
     keys = tmp_path / "keys"
     create_keys(keys)
-    guide = (Path(__file__).parents[2] / "docs/security.md").read_text()
+    guide = (Path(__file__).parents[2] / "docs/setups/security.md").read_text()
     (line,) = re.findall(r"^runuser .* (operator encrypt .*)", guide, re.MULTILINE)
     command = [{"FILE": str(keys), "DATA_DIR": str(tmp_path / "s1")}.get(word, word) for word in line.split()]
     with agents(tmp_path, 1) as (node,):

@@ -32,7 +32,7 @@ async def _fill(session: aiohttp.ClientSession, nodes: list[Agent]) -> None:
 
 
 async def _replace(session: aiohttp.ClientSession, lost: Agent, others: list[Agent]) -> None:
-    """A lost disk, as docs/recovery.md has it: the same name again."""
+    """A lost disk, as docs/setups/recovery.md has it: the same name again."""
     lost.kill()
     shutil.rmtree(lost.folder / lost.name)
     said: list[str] = []

@@ -48,7 +48,7 @@ def deleted_and_used_again(site, volume):
 
 
 def test_the_recipe_of_the_manual_brings_the_deleted_data_back(site):
-    manual = (trees.HERE / "docs/volumes.md").read_text()
+    manual = (trees.HERE / "docs/setups/volumes.md").read_text()
     recipe = re.search(r"### A deleted volume's name.*?```sh\n(.*?)```", manual, re.DOTALL)[1].replace("db1", "db3")
     old = deleted_and_used_again(site, "db3")
     shown = script(site, f"{recipe}service db3 'test -s data/rows'", OLD_DISK=old["ExternalID"])

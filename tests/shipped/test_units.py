@@ -70,7 +70,7 @@ def test_the_servers_unit_allows_the_system_calls_that_the_server_makes() -> Non
 
 
 def test_the_servers_unit_lets_it_write_the_audit_log_of_the_guide() -> None:
-    (folder,) = re.findall(r'audit_file = "/var/log/(\w+)/', (DEPLOY.parent / "docs/security.md").read_text())
+    (folder,) = re.findall(r'audit_file = "/var/log/(\w+)/', (DEPLOY.parent / "docs/setups/security.md").read_text())
     assert f"LogsDirectory={folder}" in (DEPLOY / "systemd/volstore.service").read_text().splitlines()
 
 
@@ -94,6 +94,6 @@ def test_the_manuals_tunnel_stops_after_the_volumes_have_left() -> None:
     def after(unit: str) -> list[str]:
         return " ".join(re.findall(r"^After=(.+)$", (DEPLOY / "systemd" / unit).read_text(), re.MULTILINE)).split()
 
-    (tunnel,) = re.findall(r"enable --now (wg-quick@\w+)", (DEPLOY.parent / "docs/replicated.md").read_text())
+    (tunnel,) = re.findall(r"enable --now (wg-quick@\w+)", (DEPLOY.parent / "docs/guides/replicated.md").read_text())
     assert {f"{tunnel}.service", "tailscaled.service"} <= set(after("volstore-node.service"))
     assert "volstore-node.service" in after("volstore-holds.service")

@@ -131,7 +131,7 @@ async def move(world: World, fault: Fault) -> None:
 
 async def find_again(world: World) -> None:
     """Start each server again that knows only old addresses of others: its settings have the new ones. Then tell the
-    log where all are (docs/cluster.md)."""
+    log where all are (docs/setups/cluster.md)."""
     for server in list(world.servers.values()):
         if server.up and not server.can_find_all():
             server.believes = server.address

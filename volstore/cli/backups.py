@@ -45,7 +45,7 @@ _NEWEST = {LAYOUT_HEADER: str(LAYOUT)}
 _UNSEALED = (
     "this backup isn't encrypted, so whoever can read the bucket has the cluster's secrets, such as the password of "
     "the volumes' backups. Run `volstore keys create FILE`, and give each server that file as its backup_key_file: see "
-    '"Encrypted backups" in docs/recovery.md. Then save again, and delete this backup'
+    '"Encrypted backups" in docs/setups/recovery.md. Then save again, and delete this backup'
 )
 
 

@@ -122,7 +122,7 @@ def server(
     On a server, repeat the command with another --host to correct its address, or with another --strict-register.
 
     With an option for storage, the machine also becomes a node; see `volstore setup node --help`. Without storage,
-    the servers can be a registry alone; see docs/registry.md.
+    the servers can be a registry alone; see docs/guides/registry.md.
     """
     # These are imported here, because they load the library cryptography, which is slow.
     from volstore.setup.machine import Machine

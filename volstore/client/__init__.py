@@ -1,4 +1,4 @@
-"""A client of the HTTP API, which works with volstore and with Nomad. docs/api.md shows how to use it."""
+"""A client of the HTTP API, which works with volstore and with Nomad. docs/reference/api.md shows how to use it."""
 
 from __future__ import annotations
 

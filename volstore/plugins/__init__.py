@@ -1,4 +1,4 @@
-"""volstore's own CSI plugins. `volstore/shipped/plugins.py` lists them, and docs/recipes.md has a recipe.
+"""volstore's own CSI plugins. `volstore/shipped/plugins.py` lists them, and docs/contributing/recipes.md has a recipe.
 
 Each plugin is a folder with these parts:
 

@@ -4,9 +4,9 @@ An error's text is for people: the server rewords it when it answers, and a late
 that matched such a text would decide wrongly without anybody noticing. So an error that a program must tell from others
 also has a code, in the header `X-Volstore-Reason`.
 
-To give a refusal a code, add the code here and to docs/api.md, and pass it as the third argument of `Refusal` or
-`ApiError`. It arrives as `reason` in the client's `Answer` and `HttpError`, in the node agent's `Refused`, and in the
-console's `Refused`. Codes are public, so a code never changes its meaning.
+To give a refusal a code, add the code here and to docs/reference/api.md, and pass it as third argument of `Refusal`
+or `ApiError`. It arrives as `reason` in the client's `Answer` and `HttpError`, in the node agent's `Refused`, and in
+the console's `Refused`. Codes are public, so a code never changes its meaning.
 """
 
 from __future__ import annotations

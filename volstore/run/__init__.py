@@ -1,4 +1,4 @@
-"""`volstore run`: runs a service on a volume on one host at a time. docs/services.md says what it guarantees.
+"""`volstore run`: runs a service on a volume on one host at a time. docs/guides/services.md says what it guarantees.
 
 runner.py has the main loop, and turn.py runs the service once. The other files serve these four questions:
 

@@ -145,5 +145,7 @@ def test_each_trouble_of_a_server_keeps_its_identity_while_its_figures_change():
 def test_a_server_that_must_join_anew_is_sent_to_a_section_that_the_manual_has():
     why = "this disk went back in time: remove 's3', empty its data directory, and add it again"
     for servers in (with_peer(refused=why), changed("s3", fault=why)):
-        assert texts(judged(*servers))[0].endswith(f'{why}. For the commands, see "A lost disk" in docs/recovery.md')
-    assert "\n## A lost disk\n" in (Path(__file__).parents[3] / "docs/recovery.md").read_text()
+        assert texts(judged(*servers))[0].endswith(
+            f'{why}. For the commands, see "A lost disk" in docs/setups/recovery.md'
+        )
+    assert "\n## A lost disk\n" in (Path(__file__).parents[3] / "docs/setups/recovery.md").read_text()

@@ -1,4 +1,4 @@
-"""A new kind of problem takes a declaration and a check, as docs/recipes.md shows them, and then shows everywhere."""
+"""A new kind of problem takes a declaration and a check, as the recipe shows them, and then shows everywhere."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from volstore.core import problem
 from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery
 
-GUIDE = Path(__file__).parents[3] / "docs/recipes.md"
+GUIDE = Path(__file__).parents[3] / "docs/contributing/recipes.md"
 
 
 @pytest.fixture(params=[problem.PROBLEM, problem.NOTICE])
@@ -63,4 +63,4 @@ async def test_a_new_kind_shows_in_every_view(weight, registries, cli, monkeypat
 
     gauge = next(family for family in metrics.families(seen(registry.state)) if family.name == "volstore_problems")
     assert ({"kind": "volume-tiny", "weight": weight}, 1) in [(one.labels, one.value) for one in gauge.samples]
-    assert "`volume-tiny`: A volume is too small." in pages()["monitoring.md"]
+    assert "`volume-tiny`: A volume is too small." in pages()["guides/monitoring.md"]

@@ -380,7 +380,7 @@ async def test_a_removed_member_stays_refused_by_name_and_disk_also_after_a_snap
 
 
 async def _replace(members: Members, name: str) -> None:
-    """Its disk is lost; an empty one takes its place, as docs/recovery.md says."""
+    """Its disk is lost; an empty one takes its place, as docs/setups/recovery.md says."""
     if name in members.logs:
         await members.stop(name)
     del members.disks[name]

@@ -55,7 +55,7 @@ def _host_of(site, problem):
 
 
 def _replace_server(site, host):
-    """The steps of "A lost disk" in docs/recovery.md."""
+    """The steps of "A lost disk" in docs/setups/recovery.md."""
     host.sh("systemctl stop volstore; rm -r /var/lib/volstore/data /etc/volstore/volstore.toml")
     site.insist(f"volstore operator raft remove-peer --peer-id {host.name}")
     token = re.search(r"volstore-server-\S+", site.sh("volstore setup token create --role server"))[0]

@@ -85,7 +85,7 @@ def _lose_root_disk(site, host, fault):
 
 
 def _dies_for_good(site, host):
-    """The owner follows "One lost host" in docs/tasks.md, and has kept the host's key for WireGuard."""
+    """The owner follows "One lost host" in docs/guides/tasks.md, and has kept the host's key for WireGuard."""
     volumes = [volume for volume in upkeep.VOLUMES if host in site.roles(volume)]
     node, tunnel = site.tools.copies(volumes[0])[host.name]["NodeID"], host.sh(f"cat {_TUNNEL}")
     survivor = next(site.hosts[name] for name in HOSTS_OF["pg"] if name != host.name)

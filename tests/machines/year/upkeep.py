@@ -21,7 +21,7 @@ def upgrade(site, host, random):
 
 
 def new_units(site, host, random):
-    """Replaces the handwritten units, as docs/services.md says."""
+    """Replaces the handwritten units, as docs/guides/services.md says."""
     for service in (service for service, names in HOSTS_OF.items() if host.name in names):
         host.sh(f"systemctl disable --now {service}; rm /etc/systemd/system/{service}.service")
         install_service(site, host, service)
@@ -76,7 +76,7 @@ def maintenance(site, host, random):
 
 
 def update(site, host, random):
-    """The database gets its other image, as docs/tasks.md says."""
+    """The database gets its other image, as docs/guides/tasks.md says."""
     site.insist("volstore service stop --detach pg")
     site.image_version = 3 - site.image_version
     at_once(*(partial(install_service, site, site.hosts[name], "pg") for name in HOSTS_OF["pg"]))

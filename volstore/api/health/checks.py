@@ -1,5 +1,5 @@
 """The one list of checks. Health, a volume's problems, the metrics and the notifications all get their problems here,
-so that they agree. docs/recipes.md has the recipe for a new kind of problem."""
+so that they agree. docs/contributing/recipes.md has the recipe for a new kind of problem."""
 
 from __future__ import annotations
 

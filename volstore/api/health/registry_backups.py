@@ -22,7 +22,7 @@ UNENCRYPTED = declare(
     PROBLEM,
     "Registry backups with secrets leave the servers unencrypted.",
     'Run `volstore keys create FILE`, and give each server that file as its backup_key_file: see "Encrypted backups" '
-    "in docs/recovery.md. Then delete the unencrypted backups.",
+    "in docs/setups/recovery.md. Then delete the unencrypted backups.",
 )
 
 

@@ -134,7 +134,7 @@ def warn_of_certificates(client: SyncClient, servers: list[str]) -> None:
     if servers and "https://" in client.connection.address:
         complain(
             f"Warning: the TLS keys on {' and '.join(servers)} stay valid. If somebody else may get the keys, "
-            'see "Revoke a certificate" in docs/security.md'
+            'see "Revoke a certificate" in docs/setups/security.md'
         )
 
 

@@ -158,7 +158,7 @@ def status(client: SyncClient, identifier: str | None, form: Form) -> None:
         # The client's own error is about the last address that it has tried, which is only one of the dead servers.
         problem = (
             f"only {alive} of {len(found['Members'])} servers can be reached, which is no majority. If the others are "
-            'gone for good, follow "Two lost hosts" in docs/tasks.md'
+            'gone for good, follow "Two lost hosts" in docs/guides/tasks.md'
         )
     if problem:
         raise Failed(f"Error determining leader: {problem}")

@@ -54,7 +54,7 @@ class Operator:
 class Replace:
     """Kills a server and wipes its disk.
 
-    Healing replaces it with an empty server of the same name, as in docs/recovery.md.
+    Healing replaces it with an empty server of the same name, as in docs/setups/recovery.md.
     """
 
     def __init__(self, servers: Mapping[str, LocalServer], operator: Operator) -> None:

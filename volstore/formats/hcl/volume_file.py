@@ -2,7 +2,7 @@
 register` takes it, or the API's own JSON.
 
 Values are converted by the rules of Nomad's command/volume_register_csi.go. But Nomad silently drops parts of some
-files, and here nothing is dropped: repeated blocks are merged, and unknown parts are refused (docs/volumes.md).
+files, and here nothing is dropped: repeated blocks are merged, and unknown parts are refused (docs/setups/volumes.md).
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Runs one attempt of a job. A job is an operation that the node agent runs itself.
 
 operations.py runs a job while the servers renew its lease, and cancels the job's task when the lease is lost or a user
-cancels the job. A job may be stopped at any point and then be repeated, also on another node. docs/recipes.md has the
-recipe for a new kind. volstore/node/daemon.py has the table of all kinds.
+cancels the job. A job may be stopped at any point and then be repeated, also on another node.
+docs/contributing/recipes.md has the recipe for a new kind. volstore/node/daemon.py has the table of all kinds.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 It calls LVM's and the file systems' own programs, and keeps all that it knows in names and tags of the group. A group
 of one host has its volumes in a thin pool. A group that several hosts see has plain volumes, and a host changes it only
-while it holds the group's lock, which the servers grant (group_lock.py). docs/storage.md describes both.
+while it holds the group's lock, which the servers grant (group_lock.py). docs/setups/storage.md describes both.
 """
 
 from volstore.protocol.plugin_properties import Properties

@@ -37,7 +37,7 @@ SETUP_RAFT_MULTIPLIER = 2
 """`volstore setup` gives a new cluster this raft_multiplier, and drills and benches use it too.
 
 It is the smallest value that elects no leader needlessly, neither on a busy host nor with thousands of blocking
-queries. `tests/bench/elections.py` measures that, and tests/bench/README.md has the results."""
+queries. `tests/bench/elections.py` measures that, and docs/contributing/benchmarks.md has the results."""
 
 __all__ = ["AgentConfig", "ConfigError", "Server", "load"]
 

@@ -1,7 +1,7 @@
 """Records the progress of jobs. A job is an operation that a node agent runs itself, without a plugin's controller.
 
 A job has the lease, the retries and the cancel of any operation. Each feature declares its own kinds of jobs (kinds.py)
-and the commands that begin them. docs/recipes.md has the recipe.
+and the commands that begin them. docs/contributing/recipes.md has the recipe.
 """
 
 from __future__ import annotations
