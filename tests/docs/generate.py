@@ -1,7 +1,8 @@
-"""Writes the manual's page of settings and its tables of metrics and of problems from the code: `make docs`."""
+"""Writes the manual's settings, metrics, kinds of problems and error codes from the code: `make docs`."""
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path
@@ -25,6 +26,7 @@ from volstore.http.limits.scheduler import Scheduler
 from volstore.http.server.registry import ServerView
 from volstore.http.server.request_metrics import RequestFigures
 from volstore.node.settings import SETTINGS as NODE_SETTINGS
+from volstore.protocol import refusals
 from volstore.server.config.settings import SETTINGS
 
 DOCS = Path(__file__).parents[2] / "docs"
@@ -73,15 +75,29 @@ read their names otherwise.
 def pages() -> dict[str, str]:
     """The text of each page, by its path from docs/."""
     settings = (f"{_MARK}\n", _SETTINGS, _SERVER, _settings(SETTINGS), _NODE_AGENT, _settings(NODE_SETTINGS))
-    by_hand, mark, _ = (DOCS / "guides/monitoring.md").read_text(encoding="utf-8").partition(_MARK_OF_THE_REST)
-    assert mark, "monitoring.md has lost the line after which the kinds of problems are listed"
     metrics = _table(("metric", "type", "labels", "meaning"), map(_metric_row, _metrics()))
     kinds = f"## Kinds of problems\n\n{_kinds(PROBLEM)}\nThese kinds are notices:\n\n{_kinds(NOTICE)}"
     return {
         "reference/settings.md": "\n".join(settings),
-        "guides/monitoring.md": f"{by_hand}{mark}\n\n{kinds}",
+        "reference/problems.md": _by_hand("reference/problems.md") + kinds,
+        "reference/errors.md": _by_hand("reference/errors.md") + _table(("status", "reason", "meaning"), _reasons()),
         "reference/metrics.md": f"{_MARK}\n\n{_METRICS}\n{metrics}",
     }
+
+
+def _by_hand(page: str) -> str:
+    """The beginning of a page whose rest is generated."""
+    text, mark, _ = (DOCS / page).read_text(encoding="utf-8").partition(_MARK_OF_THE_REST)
+    assert mark, f"{page} has lost the line after which its generated part begins"
+    return f"{text}{mark}\n\n"
+
+
+def _reasons() -> list[tuple[str, str, str]]:
+    """Each code of a refusal, with the status and the meaning from the string below the code."""
+    source = Path(refusals.__file__).read_text(encoding="utf-8")
+    found = re.findall(r'^[A-Z_]+ = "([a-z-]+)"\n"""(\d{3}): (.*?)"""', source, re.MULTILINE | re.DOTALL)
+    rows = [(status, f"`{code}`", " ".join(meaning.split())) for code, status, meaning in found]
+    return sorted(rows)
 
 
 def _kinds(weight: str) -> str:

@@ -125,8 +125,8 @@ def test_three_servers_a_killed_leader_and_a_drill(tmp_path):
 
 
 def test_each_command_of_the_real_cluster_says_where_it_runs():
-    section = (ROOT / "README.md").read_text(encoding="utf-8").split("\n## A real cluster\n")[1].split("\n## ")[0]
-    blocks = re.findall(r"^```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
+    guide = (ROOT / "docs/guides/database.md").read_text(encoding="utf-8")
+    blocks = re.findall(r"^```sh\n(.*?)^```", guide, re.MULTILINE | re.DOTALL)
     commands = "".join(blocks).replace("\\\n", "").splitlines()
     assert commands
     assert [line for line in commands if not re.search(r" # (in the clone|on .+)$", line)] == []

@@ -1,9 +1,12 @@
-"""People find a cure by searching the manual for their message, so each message there must be one that volstore has."""
+"""People find a cure by searching the manual for their message, so each message there must be one that volstore has.
+And where a message sends people to the manual, its page and its heading must exist."""
 
 from __future__ import annotations
 
 import re
 from pathlib import Path
+
+from tests.checkout import tracked
 
 ROOT = Path(__file__).parents[2]
 OF_OTHER_PROGRAMS = {
@@ -25,3 +28,28 @@ def test_every_message_on_the_page_of_troubleshooting_is_in_the_source():
     messages = {message for cell in first_cells for message in re.findall(r"`([^`]+)`", cell)} - OF_OTHER_PROGRAMS
     assert messages
     assert [text for text in sorted(messages) if not all(part.strip() in source for part in text.split("…"))] == []
+
+
+def missing_places(source):
+    """The pages that `source` names and that don't exist, and the headings in `"HEADING" in PAGE` that a page lacks."""
+    joined = re.sub(r"""["']\s*\n\s*f?["']""", "", source)
+    missing = []
+    for heading, page in re.findall(r'(?:"([^"\n]+)" in )?\b(docs/[\w/-]+\.md)', joined):
+        if not (ROOT / page).exists():
+            missing.append(page)
+        elif heading and f"# {heading}\n" not in (ROOT / page).read_text(encoding="utf-8"):
+            missing.append(f"{page}: {heading}")
+    return missing
+
+
+def test_every_page_and_heading_that_the_product_names_exists():
+    names = [name for name in tracked("volstore", "cluster", "deploy", "Makefile") if (ROOT / name).is_file()]
+    sources = {name: (ROOT / name).read_text(encoding="utf-8", errors="replace") for name in names}
+    named = {name: source for name, source in sources.items() if "docs/" in source}
+    assert "volstore/api/operator/health.py" in named
+    assert [(name, place) for name, source in named.items() for place in missing_places(source)] == []
+
+
+def test_a_missing_page_or_heading_is_found():
+    source = """'see "The manual" in docs/README.md, docs/gone.md and "Gone" '\n    "in docs/README.md" """
+    assert missing_places(source) == ["docs/gone.md", "docs/README.md: Gone"]

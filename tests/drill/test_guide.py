@@ -17,7 +17,8 @@ from volstore.drill.targets.target import FaultKind
 from volstore.http.server.request_metrics import RequestFigures
 from volstore.tls.certificates import create_authority
 
-GUIDE = (Path(__file__).parents[2] / "docs/setups/drills.md").read_text(encoding="utf-8")
+DOCS = Path(__file__).parents[2] / "docs"
+GUIDE = "".join((DOCS / page).read_text(encoding="utf-8") for page in ("setups/drills.md", "reference/drill-files.md"))
 
 
 def section(title: str) -> str:
@@ -49,7 +50,7 @@ def test_the_table_has_every_scenario_with_its_objectives() -> None:
 
 
 def test_the_example_of_a_scenario_is_one() -> None:
-    scenario = read("example", "drills.md", example("Writing a scenario"))
+    scenario = read("example", "drill-files.md", example("Writing a scenario"))
     assert scenario.faults() == {FaultKind.PAUSE, FaultKind.KILL}
     assert [step.heals for step in scenario.steps] == [False, False, False, False, True]
 
@@ -58,7 +59,7 @@ def test_the_example_of_a_cluster_is_one(tmp_path: Path) -> None:
     create_authority(tmp_path, now=datetime.now(UTC))
     (tmp_path / "drill.token").write_text("c07ba3b6-2a4f-4b43-9b9f-1c3a5d8c0d5e\n")
     file = tmp_path / "cluster.toml"
-    file.write_text(example("A game day"))
+    file.write_text(example("The cluster's file"))
     made = existing.read_cluster_file(file, {})
     assert [node.name for node in made.nodes] == ["s1", "s2", "s3"]
 

@@ -1,4 +1,4 @@
-"""The steps of "Replace a host" in docs/guides/tasks.md, under a real systemd. A shared folder stands in for the copies,
+"""The steps of "Replace a host" in docs/guides/tasks.md, under real systemd. A shared folder stands in for the copies,
 which tests/cli/volumes/test_lost_hosts.py plays."""
 
 import re

@@ -13,12 +13,13 @@ from tests.pasted import steps
 
 __all__ = ["hosts", "service"]
 
-INSTALL = re.search(r"^volstore service install .*?postgres:\S+", (CHECKOUT / "README.md").read_text(), re.M | re.S)[0]
+GUIDE = (CHECKOUT / "docs/guides/database.md").read_text()
+INSTALL = re.search(r"^volstore service install .*?postgres:\S+", GUIDE, re.M | re.S)[0]
 TASKS = (CHECKOUT / "docs/guides/tasks.md").read_text()
 
 
 def as_in_readme(service, image):
-    """The README's step 3, without the address, for which this lab has no network."""
+    """The guide's step 3, without the address, for which this lab has no network."""
     command = re.sub(r"(--address|-p) \S+|\\\n", "", INSTALL.rpartition(" ")[0])
     for host in service.hosts:
         host.write(f"/etc/{service.name}.env", "POSTGRES_PASSWORD=change-me\n")

@@ -31,7 +31,7 @@ from tests.hosts.project import install_compose
 from tests.hosts.root import POSTGRESQL, SUITE
 
 FIRST, _, LAST = os.environ.get("LAB_SEEDS", "49-50").partition("-")
-"""The usual seeds draw the README's kind of command and a Compose project, and no long wait."""
+"""The usual seeds draw the guide's kind of command and a Compose project, and no long wait."""
 AS_POSTGRES = "/usr/bin/setpriv --reuid postgres --regid postgres --clear-groups"
 DATABASE = f"""\
 me=$(cat /proc/sys/kernel/random/uuid)

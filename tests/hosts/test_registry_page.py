@@ -1,4 +1,4 @@
-"""Follows docs/guides/registry.md on three hosts with real systemd. The hub is the reader's machine, and the proxy's."""
+"""Follows docs/guides/registry.md on three hosts with systemd. The hub is the reader's machine, and the proxy's."""
 
 import json
 import os

@@ -363,7 +363,7 @@ def test_a_container_that_is_just_starting_is_not_stopped_with_the_service(host,
 
 @contextlib.contextmanager
 def held_in_runc(host, service, script, *, in_script=False):
-    """Start the README's kind of service. The script runs before the first `runc create`, and must lead to HOLD."""
+    """Start the guide's kind of service. The script runs before the first `runc create`, and must lead to HOLD."""
     runc = host.sh("command -v runc").strip()
     once = f'case " $* " in *" create "*) if rm /run/armed 2>/dev/null; then {script}; fi;; esac'
     host.write("/root/wrapper", f'#!/bin/sh\n{once}\nexec /root/runc "$@"\n', "755")

@@ -1,4 +1,4 @@
-"""The README's way to a real cluster: four commands on four hosts, and a container with a volume."""
+"""The manual's way to a real cluster: four commands on four hosts, and a container with a volume."""
 
 import re
 from concurrent.futures import ThreadPoolExecutor

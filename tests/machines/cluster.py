@@ -1,4 +1,4 @@
-"""volstore in a lab, set up as the README does it: one secured server in the hub, and nodes in guests.
+"""volstore in a lab, set up as the manual does it: one secured server in the hub, and nodes in guests.
 
 A boot and a set-up take a guest minutes. So each is done once for each version of the code, in a lab of its own, and
 the guests are saved with their memory. Every scenario then gets a copy of those guests, which runs within seconds.

@@ -65,7 +65,7 @@ def replicas(replicas_as_left):
 
 @pytest.fixture(scope="module")
 def three(guest_image):
-    """The README's cluster with its database. Three emulated servers need slow clocks. A kernel measures its clock's
+    """The guide's cluster with its database. Three emulated servers need slow clocks. A kernel measures its clock's
     speed at its boot, so prepared guests would keep the real speed."""
     assert FAKETIME.exists(), "the package libfaketime isn't installed"
     with Lab(guest_image, slowdown=SLOWDOWN) as lab:

@@ -1,4 +1,4 @@
-"""The two kinds of storage that the README offers for copies, and their faults.
+"""The two kinds of storage that the guide offers for copies, and their faults.
 
 Both kinds can `fail` and `hang`. After `restore` or a boot they work again, with the content that they had.
 `swap_for_blank` switches the guest off and loses the content, and `make` begins new storage. `option` is the word for

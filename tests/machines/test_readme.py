@@ -1,4 +1,4 @@
-"""The README's PostgreSQL on three hosts loses no commit at a fault, and returns to two current copies by itself."""
+"""The guide's PostgreSQL on three hosts loses no commit at a fault, and returns to two current copies by itself."""
 
 import shutil
 import time
@@ -26,7 +26,7 @@ def test_the_status_shows_two_current_copies(three):
     three.settle()
     assert "pg" in three.follow(5)
     assert three.on(three.hosts["c"], "volstore volume status pg").count("current") >= 2
-    # In a pipe, only a notice names the volume. The README's reader has a terminal, and sees the copies.
+    # In a pipe, only a notice names the volume. The guide's reader has a terminal, and sees the copies.
     on_terminal = three.on(three.hosts["c"], "script -qec 'volstore status' /dev/null")
     assert "1 of 1 replicated volume with two current copies" in on_terminal
 

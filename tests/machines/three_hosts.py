@@ -1,8 +1,8 @@
-"""The README's real cluster on three guests, each of which is a server and a node. A client in the hub inserts rows
+"""docs/guides/database.md on three guests, each of which is a server and a node. A client in the hub inserts rows
 all the time, and notes each commit.
 
-The commands come from the README, with these differences. The lab has done step 1. Sizes are smaller, and b has
-the spare disk that the README offers in place of the pool file. No image can be pulled, so a stand-in runs the guests'
+The commands come from the guide, with these differences. The lab has done step 1. Sizes are smaller, and b has
+the spare disk that the guide offers in place of the pool file. No image can be pulled, so a stand-in runs the guests'
 PostgreSQL. The backups and the notifications go to servers in the hub.
 """
 
@@ -19,9 +19,9 @@ from tests.machines import package
 from tests.machines.lab import HUB, at_once
 from tests.machines.replicas import Replicas
 
-README = (CHECKOUT / "README.md").read_text().split("\n## A real cluster\n")[1].split("\n## ")[0]
-STEPS = re.split(r"^\*\*\d\. ", README, flags=re.M)
-_PULLED = re.search(r" (postgres:\S+)", README)[1]
+GUIDE = (CHECKOUT / "docs/guides/database.md").read_text()
+STEPS = re.split(r"^\*\*\d\. ", GUIDE, flags=re.M)
+_PULLED = re.search(r" (postgres:\S+)", GUIDE)[1]
 ADDRESS = "10.0.0.50"
 PATIENT_SERVER = "[Service]\nEnvironment=VOLSTORE_RAFT_MULTIPLIER=5\n"
 """With shorter time-outs, emulated servers elect one leader after another."""
@@ -73,7 +73,7 @@ def turns_of(place):
 def commands_of(step):
     """Each command of a step, with its turns."""
     found = re.findall(r"^(.*?) +# on (.*)$", STEPS[step].replace("\\\n", ""), re.M)
-    assert found, f"step {step} of the README has no commands"
+    assert found, f"step {step} of the guide has no commands"
     return [(command, turns_of(place)) for command, place in found]
 
 
@@ -132,7 +132,7 @@ class ThreeHosts:
         return printed
 
     def _install(self, host):
-        """The README's step 1. The guests have no lists of packages, so dpkg stands in for apt-get."""
+        """The guide's step 1. The guests have no lists of packages, so dpkg stands in for apt-get."""
         package.copy(host, package.of_checkout(), "/root/volstore_1.deb")
         self.on(host, "rm /usr/sbin/policy-rc.d; dpkg -i /root/volstore_1.deb; ln -s /opt/restic/restic /usr/local/bin")
         host.write("/etc/systemd/system/volstore.service.d/lab.conf", PATIENT_SERVER)
@@ -154,7 +154,7 @@ class ThreeHosts:
             host.own_disk.erase()
 
     def bring_fresh(self, names):
-        """Hosts after the README's step 1, with the service's own file and images."""
+        """Hosts after the guide's step 1, with the service's own file and images."""
 
         def bring(host):
             host.boot()

@@ -135,7 +135,8 @@ class Scenario:
 
 # Reads scenario files. Unknown keys are errors.
 #
-# A scenario is a TOML file. deploy/drills has those that come with volstore; docs/setups/drills.md shows the form.
+# A scenario is a TOML file. deploy/drills has those that come with volstore;
+# docs/reference/drill-files.md shows the form.
 
 
 MOST_SERVERS = 7

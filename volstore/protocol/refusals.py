@@ -4,9 +4,10 @@ An error's text is for people: the server rewords it when it answers, and a late
 that matched such a text would decide wrongly without anybody noticing. So an error that a program must tell from others
 also has a code, in the header `X-Volstore-Reason`.
 
-To give a refusal a code, add the code here and to docs/reference/api.md, and pass it as third argument of `Refusal`
-or `ApiError`. It arrives as `reason` in the client's `Answer` and `HttpError`, in the node agent's `Refused`, and in
-the console's `Refused`. Codes are public, so a code never changes its meaning.
+To give a refusal a code, add the code here, and pass it as the third argument of `Refusal` or `ApiError`. Its
+description begins with the HTTP status, and `make docs` copies it into docs/reference/errors.md. The code arrives as
+`reason` in the client's `Answer` and `HttpError`, in the node agent's `Refused`, and in the console's `Refused`. Codes
+are public, so a code never changes its meaning.
 """
 
 from __future__ import annotations
@@ -18,58 +19,62 @@ REASON_HEADER = "X-Volstore-Reason"
 # The following codes say why a claim is refused with 409. Every such refusal has one of them.
 
 TAKEN = "taken"
-"""Somebody else has the volume, and shows no sign of giving it up."""
+"""409: Another claim has the volume, and isn't being released."""
 LEAVING = "leaving"
-"""Somebody else has the volume, but is giving it up. Asking again soon is worthwhile."""
+"""409: Another claim has the volume, and is being released. Ask again soon."""
 FAILING_OVER = "failing-over"
-"""A host that is down has the volume. Its failover is automatic, so that host will be switched off for whoever
-waits."""
+"""409: A host that is down has the volume. The volume's failover is automatic, so that host will be switched off for
+whoever waits."""
 NOT_YET = "not-yet"
-"""No holder is in the way, but something that may pass, such as a plugin that is starting or a running operation."""
+"""409: Something that may be temporary prevents the claim, such as a plugin that is starting or a running operation."""
 NODE_CLOSED = "node-closed"
-"""The node is drained or fenced, and takes no volume until an operator ends that."""
+"""409: The node is drained or fenced, and takes no volume until an operator ends that."""
 NEVER = "never"
-"""Waiting can't help: the volume lacks the requested mode, or the setup rules out its use on this node."""
+"""409: Waiting can't help: the volume doesn't allow the requested mode, is out of the node's reach, or needs a fence
+device that the node lacks."""
 
-# The following codes belong to other refusals. Each description begins with the HTTP status.
+# The following codes belong to other refusals.
 
 NO_VOLUME = "no-volume"
-"""404: the volume isn't registered."""
+"""404: The volume to claim isn't registered."""
 NO_CLAIM = "no-claim"
-"""404: there is no claim to release or to detach. The answer to a repeated release has this code too, with status
-200."""
+"""404: There is no claim to release or to detach. If a release is sent again after it has worked, the answer is 200,
+and also has this code."""
 NO_PLUGIN = "no-plugin"
-"""400: no node has reported the volume's plugin."""
+"""400: The volume's plugin is neither registered nor reported by a node."""
 NODE_UNREPORTED = "node-unreported"
-"""409: the node's first report since its boot hasn't arrived yet."""
+"""409: The node's first report since its boot hasn't arrived yet."""
 OPERATION_RUNS = "operation-runs"
-"""503: the request's operation has begun, and hasn't ended within the request's time."""
+"""503: The request's operation has begun, and hasn't ended within the request's time."""
 NO_LEADER = "no-leader"
-"""503: the server found no leader in time. A write may still be applied."""
+"""503: The server found no leader in time. A write may still be applied."""
 NOT_APPLIED = "not-applied"
-"""503: the server could not propose the write, which therefore had no effect."""
+"""503: The server could not propose the write, which therefore had no effect."""
 NEEDS_UPGRADE = "needs-upgrade"
-"""503: the write had no effect, because a server runs a release that doesn't know such a write."""
+"""503: The write had no effect, because a server runs a release that doesn't know such a write."""
 KEY_NEEDS_TOKEN = "key-needs-token"
-"""400: with access control, only a caller with a token may send an Idempotency-Key."""
+"""400: With access control, only a caller with a token may send an Idempotency-Key."""
 PROTECTED = "protected"
-"""409: the volume or class is protected."""
+"""409: The volume or class is protected."""
 DISK_KEPT = "disk-kept"
-"""409: no empty disk is made for this name, because an earlier volume of that name has left a disk, or may have."""
+"""409: No empty disk is made for this name, because an earlier volume of that name has left its disk, or may have, as
+in the bin."""
 HAS_SNAPSHOTS = "has-snapshots"
-"""409: the plugin may destroy the volume's snapshots with its disk."""
+"""409: The plugin may destroy the volume's snapshots with its disk."""
 VOLUME_EXISTS = "volume-exists"
-"""409: a volume has this ID, and the register, create or restore can't change that volume."""
+"""409: A volume has this ID, and the register, create or restore can't change that volume."""
 CHANGED = "changed"
-"""409: the volume doesn't have the index that the request gives as `cas`."""
+"""409: The volume doesn't have the index that the request gives as `cas`."""
 LAST_COPY = "last-copy"
-"""409: the node can't be removed, because it may have the last good copy of a replicated volume."""
+"""409: The node can't be removed, because it may have the last good copy of a replicated volume."""
 AMBIGUOUS = "ambiguous"
-"""409: the name fits several disks or backups. After its first line, the text has a line for each choice."""
+"""409: The name fits several disks or backups. After its first line, the text has a line for each choice."""
 UNKNOWN_FIELD = "unknown-field"
-"""400: the body has a field that the server doesn't know. No server sends this code: it is derived from the text."""
+"""400: The body has a field that the server doesn't know. No server sends this code: the Python client derives it from
+the text."""
 UNKNOWN_CAS = "unknown-cas"
-"""400: the route doesn't take `cas`, as the routes of volumes up to 0.6.0. This code is derived from the text too."""
+"""400: The route doesn't take `cas`, like the routes of volumes up to 0.6.0. No server sends this code: the Python
+client derives it from the text."""
 
 _TAKEN = r"(volume max claim reached|cannot change attachment mode)"
 _TEXTS_OF_OLDER_SERVERS = (

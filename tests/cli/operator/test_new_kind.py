@@ -63,4 +63,4 @@ async def test_a_new_kind_shows_in_every_view(weight, registries, cli, monkeypat
 
     gauge = next(family for family in metrics.families(seen(registry.state)) if family.name == "volstore_problems")
     assert ({"kind": "volume-tiny", "weight": weight}, 1) in [(one.labels, one.value) for one in gauge.samples]
-    assert "`volume-tiny`: A volume is too small." in pages()["guides/monitoring.md"]
+    assert "`volume-tiny`: A volume is too small." in pages()["reference/problems.md"]

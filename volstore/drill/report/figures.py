@@ -30,7 +30,7 @@ class Felt:
 
 
 def summary(result: Result) -> dict[str, Any]:
-    """The result for programs, ready for JSON (docs/setups/drills.md describes it). Times are in seconds."""
+    """The result for programs, ready for JSON (docs/reference/drill-files.md describes it). Times are in seconds."""
     return {
         "schema": SCHEMA,
         "scenario": result.scenario,
