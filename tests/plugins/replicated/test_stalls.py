@@ -51,6 +51,17 @@ def test_writes_stall_while_some_wait_and_no_sector_is_written(tmp_path, counts,
     assert found == (ticks, "disk sda had stopped ending writes")
 
 
+@pytest.mark.parametrize(
+    ("files", "ticks"),
+    [({"queue__iostats": 1}, 2), ({"queue__iostats": 0}, 0), ({"stat": "9 0 9 0 1 0 8 0 1 0 0"}, 2)],
+)
+def test_counters_are_used_unless_they_are_switched_off_and_need_no_discards(tmp_path, files, ticks):
+    watch = stalls.Stalls(ended)
+    count(disk := tmp_path / "sda", writing=1)
+    device(disk, **files)
+    assert [watch.tick({disk: None})[0] for _ in range(3)][-1] == ticks
+
+
 def test_a_flush_is_repeated_until_one_waits(tmp_path):
     flushes, disk = [], device(tmp_path / "sda")
 
@@ -84,6 +95,12 @@ def test_a_spare_disk_is_watched_only_while_the_other_copy_could_take_over(tmp_p
     for old, new in (("Primary/Secondary", "Secondary/Primary"), ("/UpToDate", "/Outdated"), (":UpTo", ":No")):
         assert stalls.spare_devices(HOLDS.replace(old, new), tmp_path) == set()
     assert stalls.spare_devices("", tmp_path) == set()
+
+
+@pytest.mark.parametrize("status", [HOLDS.replace("Connected", "VerifyS"), HOLDS.replace("Connected", "VerifyT")])
+def test_a_spare_disk_is_also_watched_during_a_comparison(tmp_path, status):
+    copy_on(tmp_path, spare := device(tmp_path / "sdb"))
+    assert stalls.spare_devices(status, tmp_path) == {spare}
 
 
 def test_a_pool_file_is_no_spare_disk(tmp_path):

@@ -20,9 +20,10 @@ BLOCK = Path("/sys/class/block")
 LEAST_TICKS = 60
 """A tick lasts a second or longer. Ticks are counted in place of time, because the clock of a paused guest may leap."""
 FLUSH_TICKS = 5
-_SECTORS_WRITTEN, _SECTORS_DISCARDED = 6, 13
+_SECTORS = (6, 13)
+"""The places of written and of discarded sectors in a disk's `stat`. Before Linux 4.18 that file has no discards."""
 _GROUP_IN_UUID = len("LVM-") + 32
-_REPLACEABLE = re.compile(r"(\d+): cs:Connected ro:Primary/\w+ ds:UpToDate/UpToDate")
+_REPLACEABLE = re.compile(r"(\d+): cs:(?:Connected|Verify[ST]) ro:Primary/\w+ ds:UpToDate/UpToDate")
 
 
 def _text(file: Path) -> str:
@@ -108,11 +109,14 @@ class Stalls:
         return max(stalls, default=(0, ""))
 
     def _writes_of(self, disk: Path) -> tuple[int, int]:
-        """Progress is counted in sectors, because the kernel also counts each flush as a write."""
+        """Progress is counted in sectors, because the kernel also counts each flush as a write.
+
+        With `iostats` off the sectors stand still, while older kernels go on showing the writes that wait.
+        """
         counts, waiting = _text(disk / "stat").split(), _text(disk / "inflight").split()
-        if not counts or not waiting:
+        if not counts or not waiting or _text(disk / "queue/iostats") == "0":
             return 0, 0
-        sectors = int(counts[_SECTORS_WRITTEN]) + int(counts[_SECTORS_DISCARDED])
+        sectors = sum(int(count) for place, count in enumerate(counts) if place in _SECTORS)
         before, ticks = self._writes.get(disk, (-1, 0))
         return sectors, ticks + 1 if sectors == before and int(waiting[1]) > 0 else 0
 
