@@ -1,7 +1,7 @@
 """Single rounds keep each point of "What the node agent must guarantee" in volstore/core/replicas/README.md."""
 
 import asyncio
-from contextlib import nullcontext
+from contextlib import asynccontextmanager, nullcontext
 
 import pytest
 from msgspec.structs import replace
@@ -442,6 +442,22 @@ async def test_only_a_full_bitmap_begins_a_whole_resync(start, clean, deeds):
     host = start(replace(orders(UNPROVEN, UNPROVEN, wanted=False), leads=True), STANDBY)
     host.counters = lambda: {MINOR: Counters(left=host.device_size // 1024 - clean)}
     assert await host.round() == deeds
+
+
+async def test_a_demotion_does_not_wait_for_the_handler_of_a_whole_resync(start):
+    """After `invalidate-remote`, that handler blocks the thread of DRBD that completes `secondary`."""
+    starting = replace(PRIMARY, connection=drbd.BEFORE_SOURCE, peer_disk=drbd.CONSISTENT)
+    host = start(orders(other=UNPROVEN, wanted=False, owner="own"), starting)
+
+    @asynccontextmanager
+    async def answering(minor, agreeing="", sparing=""):
+        host.deeds.append(f"answer all but {sparing}")
+        yield
+        host.deeds.append("stop answering")
+
+    await host.rounds._commands_for(MINOR)
+    host.answering = answering
+    assert await host.round() == ["answer all but fence-peer", "secondary", "stop answering"]
 
 
 @pytest.mark.parametrize(

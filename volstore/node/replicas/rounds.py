@@ -472,6 +472,10 @@ class Rounds:
             agreeing = drbd.FENCE_PEER if steps.agrees(drbd.FENCE_PEER, granted) else ""
             async with host.handlers.answering(note.minor, agreeing):
                 await commands.on_device("primary", *(["--force=yes"] if step is Do.PROMOTE_BY_FORCE else []))
+        elif step is Do.DEMOTE and self._state(note.minor).connection == drbd.BEFORE_SOURCE:
+            # After `invalidate-remote`, the resync's handler blocks the thread of DRBD that completes this command.
+            async with host.handlers.answering(note.minor, sparing=drbd.FENCE_PEER):
+                await commands.on_device(*_PLAIN_COMMANDS[step])
         elif step in (Do.DISCONNECT, Do.DOWN):
             # A primary freezes when it disconnects, and the next round needs its handler (see HANDLER_SECONDS).
             async with host.handlers.answering(note.minor, sparing=drbd.FENCE_PEER if step is Do.DISCONNECT else ""):
