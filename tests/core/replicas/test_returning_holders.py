@@ -4,10 +4,13 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.replicas.cluster import DISK, KEY, ask, create, held, hosts, replicated, sees, shown, wanted
+from volstore.core.attachments.problems import fence_helps
+from volstore.core.failover.commands import PauseFailover
 from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.replicas.condition import conditions
 from volstore.core.replicas.demand import orders_for
 from volstore.core.standbys.commands import JoinQueue
-from volstore.protocol.replicas import DETACHED, LET_GO, PARTED, RESYNC, TAKE_OVER
+from volstore.protocol.replicas import DETACHED, LET_GO, PARTED, RESYNC, TAKE_OVER, WENT_BACK
 
 
 def returned(**more):
@@ -77,6 +80,19 @@ def test_a_copy_that_has_stayed_current_is_promoted_whatever_the_other_disk_is(d
     sees(machine, "a", disk="UpToDate")
     sees(machine, "b", disk=disk)
     assert wanted(machine) == promoted
+
+
+@pytest.mark.parametrize(
+    ("node", "said", "can_serve"), [("b", LET_GO, True), ("b", DETACHED, False), ("a", WENT_BACK, False)]
+)
+def test_a_fence_of_a_dead_holder_is_advised_if_the_other_copy_has_stayed_current(node, said, can_serve):
+    machine = held()
+    machine.done(PauseFailover(True))
+    ask(machine, node, said)
+    sees(machine, "b", disk="Consistent")
+    machine.done(SetNodeStatus("a", "down"))
+    (copy,) = (one for one in conditions(machine.state, machine.state.replicas.get(DISK)) if one.node_id == "b")
+    assert (copy.is_good, copy.state == "current", fence_helps(machine.state, "a")) == (can_serve,) * 3
 
 
 def leaders(machine):

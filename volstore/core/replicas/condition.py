@@ -111,13 +111,18 @@ def _by_itself(state: State, row: ReplicatedDisk, copy: Copy) -> Condition:
         return Condition(copy, AWAY, IN_DOUBT, seen)
     if seen is None or seen.fault == UNLISTED:
         return Condition(copy, AWAY, STARTING, holds=holds)
-    is_good = copy.state == replicas.CURRENT and seen.disk == "UpToDate"
+    is_good = copy.state == replicas.CURRENT and (seen.disk == "UpToDate" or _has_stayed_current(row, copy, seen))
     if seen.fault:
         cause = seen.fault if seen.fault in REASONS else STUCK  # A newer node agent may know more faults.
         return Condition(copy, AWAY, cause, seen, holds, is_good and cause == STUCK)
     if seen.disk in ("Diskless", "Attaching"):
         return Condition(copy, AWAY, STARTING, seen, holds)
     return Condition(copy, AWAY, "", seen, holds, is_good)
+
+
+def _has_stayed_current(row: ReplicatedDisk, copy: Copy, seen: SeenCopy) -> bool:
+    """Whether this current copy was attached after an orderly shutdown. Its host can promote it (rule 17)."""
+    return seen.disk == "Consistent" and not seen.connected and row.pair.sides(copy.node_id)[1].state != replicas.BEHIND
 
 
 def _beside(own: Condition, other: Condition) -> Condition:
