@@ -1,6 +1,7 @@
 """Both hosts of a replicated volume start anew, and one copy lacks a block of which DRBD knows nothing."""
 
 from tests.machines.lab import at_once
+from tests.machines.replicas import PATH, VOLUME
 
 CONTENT = "yes new | head -c 64k"
 
@@ -55,3 +56,36 @@ def test_a_pair_that_crashed_while_unused_is_resynced_from_the_copy_that_was_cur
     replicas.on(target, f"volstore run {volume} /srv/{volume} -- sh -c '{CONTENT} | cmp - {file}'")
     replicas.destroy(volume)
     replicas.compare_copies()
+
+
+def cut_power_and_resync_slowly(replicas, source, target):
+    """Returns while the target is in the middle of the whole resync that follows its power cut."""
+    target.power_cut()
+    replicas.link_between(up=False)
+    replicas.goes_on_alone(source)
+    target.boot()
+    replicas.until(lambda: replicas.drbd(target).disk in ("Consistent", "Inconsistent"), "the target has attached")
+    assert replicas.whole_resyncs(target) == 1
+    replicas.on(target, f"drbdsetup disk-options {replicas.minor(target)} --c-plan-ahead=0 --resync-rate=250k")
+    replicas.link_between(up=True)
+    replicas.until(lambda: replicas.drbd(target).connection == "SyncTarget", "the resync has begun")
+    replicas.until(lambda: (replicas.copies()[target.name]["Percent"] or 0) > 2, "the resync has made progress")
+    replicas.writes(source)
+    assert replicas.drbd(target).connection == "SyncTarget"
+
+
+def test_the_target_and_then_the_source_lose_power_during_a_whole_resync(replicas):
+    source, target = replicas.settle()
+    replicas.on(source, f"{CONTENT} >{PATH}/file; sync -f {PATH}")
+    lose_block(replicas, target, VOLUME)
+    cut_power_and_resync_slowly(replicas, source, target)
+    cut_power_and_resync_slowly(replicas, source, target)
+    source.power_cut()
+    source.link(up=False)
+    at_once(source.boot, lambda: replicas.stays_secondary(target))
+    assert replicas.drbd(target).disk == "Inconsistent"
+    replicas.on(target, f"drbdsetup disk-options {replicas.minor(target)} --c-plan-ahead=20 --resync-rate=20M")
+    source.link(up=True)
+    replicas.compare_copies()
+    holder, _ = replicas.with_holder(target.name)
+    replicas.on(holder, f"{CONTENT} | cmp - {PATH}/file; rm {PATH}/file")
