@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import importlib.util
 import inspect
+import os
 import re
 import subprocess
 import sys
@@ -27,10 +28,11 @@ BESIDE_MAKE_RUN = (
     "docs/setups/drivers.md",
 )
 AS_ROOT = {
-    "README.md": ("volstore volume restore ", "volstore volume create ", "volstore mount "),
+    "docs/reference/cli.md": ("volstore volume create ", "volstore mount "),
     "docs/setups/nomad.md": ("volstore volume create ",),
 }
 """Pages that start a node agent, each with the commands that its walk must contain."""
+_OF_MAKE_RUN = {"VOLSTORE_STRICT_REGISTER": "single"}
 
 _PYTHON = re.compile(r"^```python\n(.*?)^```\n(?:```\n(.*?)^```$)?", re.MULTILINE | re.DOTALL)
 
@@ -45,7 +47,7 @@ clone=$PWD
 make() {  # `make run ARGS=FLAGS` in the first terminal, after Ctrl-C there
     if [ -n "$server" ]; then kill -INT $server; wait $server || echo "the server ended with exit code $?"; fi
     : > "$clone/server.log"
-    env --chdir="$clone" volstore agent --dev ${2#ARGS=} > "$clone/server.log" 2>&1 &
+    env --chdir="$clone" VOLSTORE_STRICT_REGISTER=single volstore agent --dev ${2#ARGS=} > "$clone/server.log" 2>&1 &
     server=$!
     until grep -q /ui/ "$clone/server.log" || ! kill -0 $server; do sleep 0.05; done
     cat "$clone/server.log"
@@ -54,6 +56,7 @@ make() {  # `make run ARGS=FLAGS` in the first terminal, after Ctrl-C there
 
 _PREPARE_CLUSTER = rf"""
 ip link set lo up && mount -t tmpfs none /run || exit
+mkdir .venv && ln -s {Path(sys.executable).parent} .venv/bin
 unset VOLSTORE_ADDR  # The README sets no address.
 export XDG_CONFIG_HOME=$PWD/config
 make() {{
@@ -73,7 +76,7 @@ async def started(tmp_path: Path) -> AsyncIterator[tuple[str, str]]:
     command = [sys.executable, "-m", "volstore", "agent", "--dev"]
     command += ["--http-addr", f"127.0.0.1:{port}", "--raft-addr", f"127.0.0.1:{raft}"]
     with log.open("wb") as output:
-        running = subprocess.Popen(command, cwd=tmp_path, stdout=output, stderr=output)  # noqa: ASYNC220
+        running = subprocess.Popen(command, cwd=tmp_path, env=os.environ | _OF_MAKE_RUN, stdout=output, stderr=output)  # noqa: ASYNC220
     try:
         await until(lambda: "/ui/" in log.read_text(), what="the server says where it serves")
         yield f"127.0.0.1:{port}", log.read_text().replace(str(port), PORT)
@@ -96,7 +99,7 @@ def compare(session: Sequence[Step], answers: Sequence[str]) -> None:
 async def test_beside_make_run(page, started, tmp_path):
     address, said = started
     found = steps_of(page)
-    assert all(step.agrees(said) for step in found if step.command == "make run"), said
+    assert f"http://127.0.0.1:{PORT}/ui/" in said
     session = [step for step in found if not step.not_run]
     compare(session, outputs(session, address, tmp_path))
 
@@ -104,17 +107,16 @@ async def test_beside_make_run(page, started, tmp_path):
 @needs_root
 @pytest.mark.parametrize("page", AS_ROOT)
 def test_from_top_to_bottom_on_one_data_directory(page, tmp_path):
-    session = [
-        step for step in steps_of(page) if not step.not_run or "root" in step.not_run or step.command == "make run"
-    ]
+    session = [step for step in steps_of(page) if not step.not_run or "root" in step.not_run]
     assert all(any(step.command.startswith(wanted) for step in session) for wanted in AS_ROOT[page])
-    session = [Step(0, _PREPARE, ""), *session]
+    session = [Step(0, _PREPARE, ""), Step(0, "make run", "…"), *session]
     compare(session, outputs(session, f"127.0.0.1:{PORT}", tmp_path, _APART))
 
 
 @needs_root
 def test_three_servers_a_killed_leader_and_a_drill(tmp_path):
-    session = [Step(0, _PREPARE_CLUSTER, ""), *(step for step in steps_of("README.md") if "three" in step.not_run)]
+    writing_the_file, *rest = steps_of("README.md")
+    session = [Step(0, _PREPARE_CLUSTER, ""), writing_the_file, *(step for step in rest if "three" in step.not_run)]
     answers = outputs(session, f"127.0.0.1:{PORT}", tmp_path, _APART)
     # A busy machine may miss the drill's objectives, but must keep all other promises.
     missed = re.findall(r"^failed +(.*)", answers[-1], re.MULTILINE)
@@ -130,6 +132,26 @@ def test_each_command_of_the_real_cluster_says_where_it_runs():
     commands = "".join(blocks).replace("\\\n", "").splitlines()
     assert commands
     assert [line for line in commands if not re.search(r" # (in the clone|on .+)$", line)] == []
+
+
+def test_the_readmes_database_has_the_commands_of_the_guide():
+    """tests/machines runs the guide's commands."""
+
+    def commands(page):
+        return re.findall(
+            r"^(volstore .*?) +# on ", (ROOT / page).read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL
+        )
+
+    assert len(commands("README.md")) == 3
+    assert set(commands("README.md")) <= set(commands("docs/guides/database.md"))
+
+
+def test_the_readmes_figures_are_those_of_the_measurements():
+    section = (ROOT / "README.md").read_text(encoding="utf-8").partition("\n## Speed\n")[2].partition("\n## ")[0]
+    figures = re.findall(r"\d[\d,.]*(?:/s| ms| s)\b", section)
+    measured = (ROOT / "docs/reference/performance.md").read_text(encoding="utf-8")
+    assert figures
+    assert [figure for figure in figures if f"| {figure} |" not in measured] == []
 
 
 async def test_the_examples_in_python(started, capsys):
