@@ -138,9 +138,7 @@ def test_the_readmes_database_has_the_commands_of_the_guide():
     """tests/machines runs the guide's commands."""
 
     def commands(page):
-        return re.findall(
-            r"^(volstore .*?) +# on ", (ROOT / page).read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL
-        )
+        return re.findall(r"^(volstore (?:.*\\\n)*.*?) +# on ", (ROOT / page).read_text(encoding="utf-8"), re.MULTILINE)
 
     assert len(commands("README.md")) == 3
     assert set(commands("README.md")) <= set(commands("docs/guides/database.md"))
