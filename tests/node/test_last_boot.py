@@ -3,6 +3,7 @@
 import asyncio
 import shutil
 
+from volstore.node import last_boot
 from volstore.node.last_boot import LastBoot
 from volstore.protocol.crashes import CRASHED_AT
 
@@ -38,3 +39,14 @@ async def test_a_crash_keeps_its_date_through_restarts_and_reboots(tmp_path, mon
 async def test_a_directory_that_takes_no_file_stops_no_node_agent(tmp_path):
     shutil.rmtree(tmp_path)
     assert await live(tmp_path, "1") == {}
+
+
+async def test_the_boot_is_noted_once_the_directory_takes_a_file_again(tmp_path, monkeypatch):
+    monkeypatch.setattr(last_boot, "AGAIN_SECONDS", 0)
+    running = asyncio.create_task(LastBoot(tmp_path / "state", "1").run())
+    await asyncio.sleep(0)
+    (tmp_path / "state").mkdir()
+    await asyncio.sleep(0)
+    assert CRASHED_AT in LastBoot(tmp_path / "state", "2").attributes()
+    running.cancel()
+    await asyncio.wait([running])

@@ -15,11 +15,13 @@ import structlog
 from volstore.common.private_files import replace_private
 from volstore.protocol.crashes import CRASHED_AT
 
+AGAIN_SECONDS = 600.0
+
 log = structlog.get_logger()
 
 
 class LastBoot:
-    """The part that keeps both files. It goes on without them on a full disk, because volumes matter more."""
+    """The part that keeps both files. On a full disk it tries again later, because volumes matter more."""
 
     def __init__(self, directory: Path, boot_id: str) -> None:
         self._running, self._crash, self._boot_id = directory / "running-in-boot", directory / "crashed-at", boot_id
@@ -29,16 +31,24 @@ class LastBoot:
     def attributes(self) -> dict[str, str]:
         return {CRASHED_AT: self._crashed_at} if self._crashed_at else {}
 
-    async def run(self) -> None:
+    def _note(self) -> bool:
         try:
             if self._is_news:
-                log.warning("host_ended_without_shutdown")
                 replace_private(self._crash, self._crashed_at.encode())
             replace_private(self._running, self._boot_id.encode())
         except OSError as error:
             log.warning("boot_not_noted", reason=str(error))
+            return False
+        return True
+
+    async def run(self) -> None:
+        if self._is_news:
+            log.warning("host_ended_without_shutdown")
         try:
-            await asyncio.Event().wait()
+            is_noted = False
+            while True:
+                is_noted = is_noted or self._note()
+                await asyncio.sleep(AGAIN_SECONDS)
         finally:
             try:
                 self._running.unlink(missing_ok=True)

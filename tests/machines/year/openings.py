@@ -11,7 +11,7 @@ import shutil
 from functools import partial
 
 from tests.machines import package
-from tests.machines.disks import FAULTS
+from tests.machines.disks import FAULTS, STALLS
 from tests.machines.replicas import LVM
 from tests.machines.three_hosts import LOAD_IMAGES, SAVE_IMAGES
 from tests.machines.year import laws, upkeep
@@ -115,6 +115,7 @@ def _of_root_disk(name, fault, role):
 
 
 _ROOT_FAULTS = {name: partial(_lose_root_disk, fault=fault) for name, fault in FAULTS.items()}
+_ROOT_FAULTS |= {f"stops {name}": partial(_lose_root_disk, fault=stall) for name, stall in STALLS.items()}
 _ROOT_FAULTS["dies for good"] = _dies_for_good
 OF_ROOT_DISKS = [_of_root_disk(*fault, role) for fault in _ROOT_FAULTS.items() for role in ("holder", "standby")]
 

@@ -8,7 +8,7 @@ import pytest
 from volstore.plugins.replicated import stalls
 
 GROUP, OTHER_GROUP = "LVM-" + "a" * 32, "LVM-" + "b" * 32
-HOLDS = " 7100: cs:Connected ro:Primary/Secondary ds:UpToDate/UpToDate C r-----\n"
+HOLDS = " 7800: cs:Connected ro:Primary/Secondary ds:UpToDate/UpToDate C r-----\n"
 
 
 def device(path, *below, **files):
@@ -86,7 +86,7 @@ def test_the_longest_time_out_of_any_disk_counts(tmp_path):
 
 def copy_on(block, physical):
     pool = device(block / "dm-2", physical, dm__uuid=f"{GROUP}pool-tpool")
-    device(block / "drbd7100", device(block / "dm-3", pool, dm__uuid=f"{GROUP}copy"))
+    device(block / "drbd7800", device(block / "dm-3", pool, dm__uuid=f"{GROUP}copy"))
 
 
 def test_a_spare_disk_is_watched_only_while_the_other_copy_could_take_over(tmp_path):
@@ -95,6 +95,7 @@ def test_a_spare_disk_is_watched_only_while_the_other_copy_could_take_over(tmp_p
     for old, new in (("Primary/Secondary", "Secondary/Primary"), ("/UpToDate", "/Outdated"), (":UpTo", ":No")):
         assert stalls.spare_devices(HOLDS.replace(old, new), tmp_path) == set()
     assert stalls.spare_devices("", tmp_path) == set()
+    assert stalls.spare_devices(HOLDS.replace("7800", "0") + HOLDS, tmp_path) == {spare}  # The owner has a DRBD too.
 
 
 @pytest.mark.parametrize("status", [HOLDS.replace("Connected", "VerifyS"), HOLDS.replace("Connected", "VerifyT")])

@@ -16,6 +16,8 @@ from concurrent.futures import Future
 from contextlib import suppress
 from pathlib import Path
 
+from volstore.protocol.replicas import PORTS
+
 BLOCK = Path("/sys/class/block")
 LEAST_TICKS = 60
 """A tick lasts a second or longer. Ticks are counted in place of time, because the clock of a paused guest may leap."""
@@ -55,8 +57,8 @@ def spare_devices(drbd_status: str, block: Path = BLOCK) -> set[Path]:
     current until the disk works again, so a disk that stays broken causes no further reset. A pool file is left out,
     because it lies on a disk that is watched already, and because it waits while its file system is frozen.
     """
-    held = _REPLACEABLE.search(drbd_status)
-    copies = _below(block / f"drbd{held[1]}") if held else []
+    held = next((minor for minor in _REPLACEABLE.findall(drbd_status) if int(minor) in PORTS), None)
+    copies = _below(block / f"drbd{held}") if held else []
     found = {device for copy in copies for device in _outside(copy, _group_of(copy))}
     return {device for device in found if not device.name.startswith("loop")}
 
