@@ -1,5 +1,6 @@
 """Only a sick host resets itself, and its owner learns of that. The host `a` has a pool file, and `b` a spare disk."""
 
+import re
 import time
 
 import pytest
@@ -17,7 +18,7 @@ def life_of(replicas, host):
 def said(replicas, kind, host):
     health = replicas.cluster.api("GET", "/v1/operator/health")
     found = (one["Text"] for one in health["Notices"] + health["Details"] if one["Kind"] == kind)
-    return next((text for text in found if f" {host.name} " in text), "")
+    return next((text for text in found if re.search(f"(host|node) {host.name} ", text)), "")
 
 
 def test_an_orderly_reboot_is_no_crash_and_a_power_cut_is_one(replicas):
@@ -94,7 +95,7 @@ def test_a_nas_that_is_away_under_a_units_condition_resets_nothing(replicas):
 
 def test_an_error_of_the_file_system_ends_the_host_only_once_and_health_reports_it(replicas):
     """This comes last, because the lab's guests don't repair their root at a boot."""
-    a, _ = replicas.with_holder("b")
+    _, a = replicas.with_holder("b")
     boots, resets = a.boots, a.resets()
     replicas.on(a, f"(sleep 1; {ERROR}) &>/dev/null &")
     a.wait_for_boot(boots)
