@@ -9,7 +9,7 @@
 # Then
 #   kubectl -n volstore apply -f deploy/kubernetes/
 # and once, for the first token: curl --cacert ca.pem -X POST https://volstore:4646/v1/acl/bootstrap
-# If a pod loses its disk, follow "A pod that has lost its disk" in docs/guides/install.md.
+# If a pod loses its disk, follow "A pod that has lost its disk" in docs/setups/installing.md.
 apiVersion: v1
 kind: Service
 metadata:

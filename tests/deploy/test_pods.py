@@ -50,7 +50,7 @@ def test_a_pod_that_has_lost_its_disk_joins_again_by_the_manuals_steps(machines)
 
     typed("kubectl -n volstore delete --wait=false pvc/data-volstore-1 pod/volstore-1")
     wait_until(lambda: 'see "A lost disk" in docs/setups/recovery.md' in " ".join(health().split()))
-    section = (ROOT / "docs/guides/install.md").read_text().partition("### A pod that has lost its disk\n")[2]
+    section = (ROOT / "docs/setups/installing.md").read_text().partition("### A pod that has lost its disk\n")[2]
     joining, tidying = re.findall(r"^```sh\n(.*?)^```$", section.partition("\n## ")[0], re.M | re.S)
     typed(joining)
     wait_for_three()

@@ -35,7 +35,7 @@ LATER=$(date -d '12 hours' +%H:%M)
 
 
 def recipe(heading):
-    section = (DOCS / "guides/backups.md").read_text().split(f"# {heading}\n")[1]
+    section = (DOCS / "setups/backup-targets.md").read_text().split(f"# {heading}\n")[1]
     return section.split("```sh\n")[1].split("```")[0]
 
 

@@ -23,7 +23,8 @@ def test_every_message_on_the_page_of_troubleshooting_is_in_the_source():
     files = [file for package in ("volstore", "cluster") for file in (ROOT / package).rglob("*.py")]
     files += (ROOT / "volstore/ui").rglob("*.js")
     source = "\n".join(_BETWEEN_LINES_OF_A_STRING.sub("", file.read_text(encoding="utf-8")) for file in files)
-    tables = (ROOT / "docs/guides/troubleshooting.md").read_text(encoding="utf-8").partition("\n## ")[2]
+    pages = (ROOT / "docs/guides/troubleshooting.md", ROOT / "docs/reference/messages.md")
+    tables = "".join(page.read_text(encoding="utf-8").partition("\n## ")[2] for page in pages)
     first_cells = re.findall(r"^\| (.*?) \|", tables, re.MULTILINE)
     messages = {message for cell in first_cells for message in re.findall(r"`([^`]+)`", cell)} - OF_OTHER_PROGRAMS
     assert messages

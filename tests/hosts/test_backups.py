@@ -68,7 +68,8 @@ def start_postgres(host):
 
 def recipe():
     """The manual's commands that restore a backup without volstore."""
-    section = re.split(r"\n#+ .*without volstore.*\n", (CHECKOUT / "docs/guides/backups.md").read_text(), flags=re.I)[1]
+    page = (CHECKOUT / "docs/setups/backup-targets.md").read_text()
+    section = re.split(r"\n#+ .*without volstore.*\n", page, flags=re.I)[1]
     return re.search(r"^```sh\n(.*?)^```$", section, re.M | re.S)[1]
 
 

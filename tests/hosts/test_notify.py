@@ -28,7 +28,7 @@ with tls.wrap_socket(socket.create_server(("127.0.0.1", 465)), server_side=True)
 
 
 def test_the_recipe_for_mail(lab):
-    manual = (CHECKOUT / "docs/guides/monitoring.md").read_text().partition("**For mail**")[2]
+    manual = (CHECKOUT / "docs/setups/alerts.md").read_text().partition("**For mail**")[2]
     script, commands = re.findall(r"```sh\n(.*?)```", manual, re.S)[:2]
     host = lab.host("s1")
     host.write("/root/mail.py", _MAIL_SERVER)

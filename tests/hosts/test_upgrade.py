@@ -17,7 +17,7 @@ _WITHOUT_INDEX = "export PIP_NO_INDEX=1 PIP_NO_BUILD_ISOLATION=0; cd /root/clone
 
 
 def printed_in_manual(first_words):
-    text = (CHECKOUT / "docs/guides/install.md").read_text()
+    text = (CHECKOUT / "docs/setups/installing.md").read_text()
     return next(block for block in re.findall(r"```sh\n(.*?)```", text, re.DOTALL) if block.startswith(first_words))
 
 

@@ -150,7 +150,7 @@ def test_the_bytes_of_a_bad_sector_come_back_from_the_former_holder(replicas):
         replicas.on(former, f"{save}; dd if={re.search('of=([^ ]+)', save)[1]} of={SHARED_DISK} conv=fsync")
         offset, length, device = re.search(r"--offset=(\d+) --length=(\d+) -- (\S+)$", discard).groups()
         replicas.on(heir, f"dd if={SHARED_DISK} of=/root/saved bs={length} count=1 iflag=direct")
-        writing = re.search("`(dd if=SAVED .*?)`", (CHECKOUT / "docs/guides/replicated.md").read_text())[1]
+        writing = re.search("`(dd if=SAVED .*?)`", (CHECKOUT / "docs/setups/copies.md").read_text())[1]
         replicas.writes(heir)
         replicas.on(heir, writing.replace("SAVED", "/root/saved").replace("DEVICE", device).replace("BYTE", offset))
     replicas.compare_copies()  # A real disk replaces a bad sector at a write. Here the end of the block above does.

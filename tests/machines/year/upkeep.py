@@ -21,7 +21,7 @@ def upgrade(site, host, random):
 
 
 def new_units(site, host, random):
-    """Replaces the handwritten units, as docs/guides/services.md says."""
+    """Replaces the handwritten units, as docs/reference/service-rules.md says."""
     for service in (service for service, names in HOSTS_OF.items() if host.name in names):
         host.sh(f"systemctl disable --now {service}; rm /etc/systemd/system/{service}.service")
         install_service(site, host, service)

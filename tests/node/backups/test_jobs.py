@@ -164,7 +164,7 @@ def test_a_volume_that_has_only_a_socket_has_an_empty_backup(node):
 def test_the_manual_enters_a_repository_into_a_new_catalogue(node):
     shutil.rmtree(node.place / "volstore")
     assert node.do(Setup, may_create=True) == Catalogue(created=True)
-    manual = (Path(__file__).parents[3] / "docs/guides/backups.md").read_text()
+    manual = (Path(__file__).parents[3] / "docs/setups/backup-targets.md").read_text()
     (line,) = (line for line in manual.splitlines() if "--stdin" in line)
     variables = {**node.secrets, "PATH": os.environ["PATH"], "TARGET": node.target, "FOLDER": FOLDER}
     subprocess.run(line, shell=True, env=variables | {"HOME": str(node.folder)}, check=True, capture_output=True)

@@ -133,7 +133,7 @@ def test_restic_and_the_survey_leave_out_the_same_paths(node, monkeypatch):
 def test_the_manual_gets_one_file_back(node):
     (node.volume / "config").mkdir()
     (node.volume / "config/app.ini").write_text("wanted")
-    manual = (Path(__file__).parents[3] / "docs/guides/backups.md").read_text()
+    manual = (Path(__file__).parents[3] / "docs/setups/backup-targets.md").read_text()
     recipe = re.search(r"To fetch one file.*?```sh\n(.*?)```", manual, re.DOTALL)[1]
     variables = {"TARGET": node.target, "FOLDER": FOLDER, "ID": node.save().made.id[:8], "HOME": str(node.folder)}
     variables |= {**node.secrets, "PATH": os.environ["PATH"]}

@@ -92,7 +92,7 @@ def _saving(state: State, other: Copy, area: BadArea) -> str:
     return (
         "No other copy is whole, but the other host may still have that part, perhaps in an older state: first save it "
         f'with `{words}` on {host_name(state, other.node_id)}. To use those bytes, see "Comparisons and bad sectors" '
-        "in docs/guides/replicated.md. Otherwise"
+        "in docs/setups/copies.md. Otherwise"
     )
 
 
