@@ -1,4 +1,4 @@
-"""The guide to drills is correct: its table of scenarios, its examples, and the fields of the summary."""
+"""The guide to drills is correct: its tables of faults, its examples, and the fields of the summary."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.http.cluster_admin import ONE_NODE
 from volstore.api.operator.metrics import Figures, families
 from volstore.core.state import State
 from volstore.drill.report import summary
-from volstore.drill.scenario import find, read, shipped
+from volstore.drill.scenario import read
 from volstore.drill.targets import existing
 from volstore.drill.targets.target import FaultKind
 from volstore.http.server.request_metrics import RequestFigures
@@ -34,19 +34,6 @@ def example(title: str) -> str:
     """The section's block of TOML."""
     (block,) = re.findall(r"^```toml\n(.*?)^```$", section(title), re.MULTILINE | re.DOTALL)
     return block
-
-
-def test_the_table_has_every_scenario_with_its_objectives() -> None:
-    def outage(seconds: float | None) -> str:
-        return "not judged" if seconds is None else f"{seconds:g} s"
-
-    expected = []
-    for scenario in map(find, shipped()):
-        objective = scenario.objective
-        failed = "not judged" if objective.failed_requests is None else str(objective.failed_requests)
-        outages = (outage(objective.write_outage), outage(objective.read_outage))
-        expected.append([scenario.name, str(scenario.nodes), *outages, str(objective.election_timeouts), failed])
-    assert [[name, *rest] for name, _, *rest in rows("Scenarios")] == expected
 
 
 def test_the_example_of_a_scenario_is_one() -> None:
