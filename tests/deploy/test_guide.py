@@ -29,7 +29,6 @@ if os.environ.get("WHOLE_GUIDE"):  # `make try-guide`: each start of a server co
     WALKED[2:2] = [("docs/setups/cluster", "Restart all servers"), ("docs/setups/init", "A lost disk")]
 _BLOCK = re.compile(r"^```(sh)?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _END = "-- done\n"
-_HOME = "/home/you"
 _SERVED = "import ssl; print(ssl.get_server_certificate(('10.0.0.1', 4646)))"
 
 
@@ -95,14 +94,16 @@ def test_the_guide_leads_from_a_clone_to_a_cluster(tmp_path: Path) -> None:
         with machines, shell(machines, clone) as terminal:
             printed = ""
             for is_commands, text in blocks(*WALKED):
-                if is_commands:
-                    printed = paste(terminal, text)
+                if not is_commands:
+                    assert shape(printed) == shape(text)
                     continue
-                assert shape(printed.replace(str(tmp_path), _HOME)) == shape(text)
-                # "Run the commands that it prints."
-                for command in [line for line in printed.splitlines() if line.startswith("  ")]:
-                    printed = paste(terminal, command)
-                issued = issued or certificate.read_text()
+                printed = paste(terminal, text)
+                if "volstore init " in text:  # The page says to run the commands that it prints.
+                    commands = [line for line in printed.splitlines() if line.startswith("  ")]
+                    assert commands, printed
+                    for command in commands:
+                        printed = paste(terminal, command)
+                    issued = issued or certificate.read_text()
             served = paste(terminal, f"{sys.executable} -c {shlex.quote(_SERVED)}")
             assert served.strip() == certificate.read_text().strip() != issued.strip(), "it wasn't renewed"
     except NoMachines as error:

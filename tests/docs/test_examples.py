@@ -25,7 +25,6 @@ BESIDE_MAKE_RUN = (
     "docs/reference/api.md",
     "docs/reference/cli.md",
     "docs/setups/volumes.md",
-    "docs/setups/drivers.md",
 )
 AS_ROOT = {
     "docs/reference/cli.md": ("volstore volume create ", "volstore mount "),
