@@ -94,6 +94,4 @@ def test_each_alert_explains_itself() -> None:
         assert rule["labels"]["severity"] in ("warning", "critical"), rule["alert"]
         assert rule["annotations"]["summary"], rule["alert"]
         assert rule["annotations"]["action"], rule["alert"]
-    assert set(re.findall(r"`(Volstore\w+)`", text_of("setups/alerts"))) <= {
-        rule["alert"] for rule in group["rules"]
-    }
+    assert set(re.findall(r"`(Volstore\w+)`", text_of("setups/alerts"))) <= {rule["alert"] for rule in group["rules"]}

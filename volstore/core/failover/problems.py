@@ -23,7 +23,9 @@ from volstore.core.wording import for_people, power_off_advice
 
 FAILOVER_PAUSED = declare("failover-paused", PROBLEM, "Automatic failover is paused.", IN_TEXT)
 FAILOVER_BLOCKED = declare("failover-blocked", PROBLEM, "Services wait for a fence that is held back.", IN_TEXT)
-FENCE_DEVICE = declare("fence-device", PROBLEM, "The next fence would fail.", IN_TEXT)
+FENCE_DEVICE = declare(
+    "fence-device", PROBLEM, "A host's fence device doesn't work, so that host couldn't be switched off.", IN_TEXT
+)
 DELETES_PAUSED = declare("deletes-paused", PROBLEM, "Pruning, the bin and clean-ups wait after a restore.", IN_TEXT)
 
 
