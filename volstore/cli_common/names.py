@@ -26,7 +26,7 @@ FIRST_SCREENS = {
         ),
         {
             "Daily work": ("status", "volume", "volume backup", "service", "run", "mount", "unmount", "ui"),
-            "When something is wrong": ("operator health", "node doctor", "node fence", "notify"),
+            "When something is wrong": ("operator health", "node doctor", "node fence", "node replace", "notify"),
             "The cluster": ("setup", "node", "server", "class", "context", "acl", "operator", "drill"),
         },
     ),
@@ -65,7 +65,8 @@ SUMMARIES = {
     "ui": "Open the web console, signed in with your token's rights.",
     "operator health": "Show the state of every server and all problems (exit code 1 if there are any).",
     "node doctor": "Check this host, and say what to do.",
-    "node fence": "Free the volumes of a host that is off, or have it switched off.",
+    "node fence": "Free the volumes of a host that is off, or switch it off.",
+    "node replace": "Retire a host that is gone for good, for a fresh one.",
     "notify": "Get a message when something is wrong.",
     "setup": "Make this machine a server or a node of a secured cluster.",
     "node": "Show, drain, fence and remove the hosts that use volumes.",

@@ -28,7 +28,7 @@ _UNLESS_REPLICATED = "Only a host whose volumes are all replicated may still run
 @click.command(
     "fence",
     cls=SingleDash,
-    short_help="Free the volumes of a host that is off, or have it switched off.",
+    short_help="Free the volumes of a host that is off, or switch it off.",
     examples=[
         "volstore node fence db-a --reason 'power supply burnt'",
         "volstore node fence --power-off db-a",
