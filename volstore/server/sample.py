@@ -6,9 +6,9 @@ import shlex
 
 from volstore.core.nodes.commands import ReportNode
 from volstore.core.nodes.rows import ControllerInfo, Fingerprint, Node, NodeInfo, reported
+from volstore.protocol.sample_nodes import NODE_PREFIX
 
 PLUGIN_ID = "plugin-id1"
-NODE_PREFIX = "volstore-dev-sample-"
 NODES, HEALTHY_NODES, CONTROLLERS = 18, 15, 3
 # This is plainly no real time, because these nodes never ran.
 _UPDATE_TIME = "2000-01-01T00:00:00Z"

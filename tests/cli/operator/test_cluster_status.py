@@ -21,6 +21,7 @@ from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.store.levels import LEVEL
 from volstore.protocol.replicas import TAKE_OVER
 from volstore.protocol.volume_users import CONTAINER, SERVICE, User
+from volstore.server.sample import PLUGIN_ID, node_id, sample_report
 
 
 @pytest.fixture
@@ -103,6 +104,26 @@ async def test_a_dead_host_comes_first_with_its_effects_and_its_service(url, cli
     assert "* notice: volume logs is abnormal on node db-a (up), says its plugin: it is on fire" in lines
     assert lines[lines.index("Host Server Node Volumes") + 1] == "db-b - down 1"
     assert lines[lines.index("Service on volume State Host Standbys Fails over") + 1] == "orders down db-b db-a -"
+
+
+async def test_a_server_for_experiments_shows_its_volumes_and_only_counts_the_sample_nodes(url, cli):
+    for id, report in sample_report().items():
+        await asyncio.to_thread(send, url, f"node/{id}", report | {"SecretID": id})
+    assert "No volumes yet: see volstore volume init --help" in await shown(cli)
+
+    modes = {"AccessMode": "single-node-writer", "AttachmentMode": "file-system", "PluginID": PLUGIN_ID}
+    volumes = [{"ID": f"db{number:02}", "Name": "orders", "ExternalID": f"e{number}"} | modes for number in range(13)]
+    await asyncio.to_thread(send, url, "volumes", {"Volumes": volumes})
+    await asyncio.to_thread(send, url, f"node/{node_id(7)}/status", {"Status": "down"})
+    lines = await shown(cli)
+    assert [line for line in lines if line.startswith("volstore-dev")] == ["volstore-dev-sample-07 - down 0"]
+    table = lines[lines.index("Volume Name Plugin") + 1 :]
+    assert table[0] == "db00 orders plugin-id1"
+    assert table[12:15] == [
+        "1 more: see volstore volume status --namespace '*'",
+        "",
+        "17 sample nodes of the sample plugin: see volstore node status",
+    ]
 
 
 async def test_after_a_failover_the_first_line_says_where_the_services_run(url, cli, monkeypatch):

@@ -20,6 +20,7 @@ from volstore.cli.volumes import copy_states
 from volstore.cli_common.output import Failed, ago, complain, echo, failing, fields, table
 from volstore.client import HttpError, SyncClient
 from volstore.common.text import printable
+from volstore.protocol.sample_nodes import NODE_PREFIX
 from volstore.protocol.volume_users import listed
 
 _NOT_OFFERED = (403, 404, 405)
@@ -36,7 +37,11 @@ def show_cluster(client: SyncClient, servers: dict[str, str]) -> None:
     for sentence in _failed_over(counts):
         echo(sentence)
     _show_problems(health)
-    _show_hosts(servers, _offered(client, "nodes", "/v1/nodes", storage="true") or [])
+    nodes = _offered(client, "nodes", "/v1/nodes", storage="true") or []
+    _show_hosts(servers, [node for node in nodes if not _is_idle_sample(node)])
+    if samples := sum(map(_is_idle_sample, nodes)):
+        _show_volumes(client)
+        echo(f"\n{_counted(samples, 'sample node')} of the sample plugin: see volstore node status")
     show_storage(client)
     _show_services(_offered(client, "services", "/v1/volumes/services", namespace="*") or [])
     _show_copies(_offered(client, "copies", "/v1/volumes/copies", namespace="*") or [])
@@ -114,6 +119,25 @@ def _show_hosts(servers: dict[str, str], nodes: list[Row]) -> None:
     rows += [(name, state, "-", "-") for name, state in servers.items() if name not in named]
     rows.sort(key=lambda row: (row[1] in ("-", "leader", "alive") and row[2] in ("-", "ready"), row[1] == "-", row[0]))
     _short_table(["Host", "Server", "Node", "Volumes"], rows, "volstore node status")
+
+
+def _is_idle_sample(node: Row) -> bool:
+    storage = node.get("Storage") or {}
+    is_idle = node["Status"] == "ready" and not (node["Drain"] or storage.get("Volumes") or storage.get("Fenced"))
+    return is_idle and node["Name"].startswith(NODE_PREFIX)
+
+
+def _show_volumes(client: SyncClient) -> None:
+    """On a server for experiments, no host or service stands for the volumes, so they are listed themselves."""
+    if (found := _offered(client, "volumes", "/v1/volumes/find", namespace="*", per_page=str(_MOST_ROWS))) is None:
+        return
+    echo()
+    if rows := [(_name(row["Namespace"], row["ID"]), row["Name"], row["PluginID"]) for row in found["Volumes"]]:
+        table(["Volume", "Name", "Plugin"], rows)
+    else:
+        echo("No volumes yet: see volstore volume init --help")
+    if found["Total"] > len(rows):
+        echo(f"{found['Total'] - len(rows)} more: see volstore volume status --namespace '*'")
 
 
 def _show_services(services: list[Row]) -> None:

@@ -1,0 +1,3 @@
+"""Says how a command tells the sample nodes of `agent --dev` from real nodes."""
+
+NODE_PREFIX = "volstore-dev-sample-"
