@@ -47,8 +47,12 @@ _NEARLY_FULL = {"billing-logs": 0.94, "mail-uploads": 0.97}
 class DatedRestic(Restic):
     """Gives backups the present time and a plausible size."""
 
+    age = 0
+    """The seconds by which the next backups are dated back."""
+
     def _save(self, place, folder, given):
-        made = replace(super()._save(place, folder, given), time=int(time.time()), size=7 * GIB, files=21_480)
+        made = super()._save(place, folder, given)
+        made = replace(made, time=int(time.time()) - self.age, size=7 * GIB, files=21_480)
         folder.backups[made.id] = made, ""
         return made
 

@@ -1,8 +1,11 @@
 """Makes the manual's pictures of the console, `docs/images/*.png`, with three real servers.
 
     python -m tests.ui.pictures
+    python -m tests.ui.pictures volstore-drills/leader-kill-…/report.html
 
-It takes pngquant, and looks best with the font Inter; on Debian: apt-get install pngquant fonts-inter
+The second form makes the README's picture of a drill instead, from the report that `make drill` has written.
+
+Both take pngquant, and look best with the font Inter; on Debian: apt-get install pngquant fonts-inter
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ import asyncio
 import subprocess
 import sys
 import tempfile
+import time
 from pathlib import Path
 from typing import Literal
 
@@ -68,12 +72,25 @@ async def take(program: str) -> None:
             await browser.close()
 
 
+async def take_drill(program: str, report: Path) -> None:
+    """Take the report's verdict and its timeline, without the parts between them."""
+    async with async_playwright() as playwright:
+        browser = await playwright.chromium.launch(executable_path=program)
+        page = await browser.new_page(viewport={"width": 1100, "height": 100}, color_scheme="light")
+        await page.goto(report.as_uri())
+        others = page.locator("header > :not(h1), section:not(:has(> h2:text-is('Timeline'))), h2, nav, footer")
+        await others.evaluate_all("parts => parts.forEach(part => part.remove())")
+        await page.screenshot(path=FOLDER / "drill.png", full_page=True)
+        await browser.close()
+
+
 def main() -> None:
     program = chromium()
     if program is None:
         sys.exit("no Chromium here; on Debian: apt-get install chromium")
-    asyncio.run(take(program))
-    pictures = sorted(FOLDER.glob("*.png"))
+    began = time.time()
+    asyncio.run(take_drill(program, Path(sys.argv[1]).resolve()) if sys.argv[1:] else take(program))
+    pictures = [path for path in FOLDER.glob("*.png") if path.stat().st_mtime >= began]
     subprocess.run(
         ["pngquant", "--force", "--strip", "--speed=1", "--nofs", "--ext=.png", "128", *pictures], check=True
     )

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import time
+from datetime import UTC, datetime
 
 import pytest
 from playwright.sync_api import Page, expect
 
+from tests.ui.company import DatedRestic
 from tests.ui.helpers import card, fits_everybody, host, page, phones, press, submit
 from tests.ui.hosts import Host, send
+from tests.ui.looks import PICTURES
 
 __all__ = ["host", "page", "phones"]
 pytestmark = pytest.mark.timeout(300)
@@ -56,6 +59,36 @@ def test_a_backup_is_shown_and_restored(page: Page, host: Host) -> None:
         send(host.url, "volume/csi/copy/backup?detach=true")
         host.answer()
         expect(page.locator(".problems li", has_text="backup of volume copy failed")).to_have_count(int(fails))
+
+
+def test_the_page_of_backups_has_the_target_and_the_next_run_and_begins_with_the_newest(page, host, monkeypatch):
+    host.restic = DatedRestic(host.restic.disk_of)
+    hours_ahead = datetime.fromtimestamp(time.time() + 11 * 3600, UTC)
+    target = {"Target": "/mnt/nas", "At": f"{hours_ahead:%H:%M}", "Every": 6 * 3600 * 10**9}
+    send(host.url, "volumes/backups/target?detach=true", target)
+    host.answer()
+    for id in ("mail", "wiki", "blog"):
+        host.create(id, "fast")
+    for hours, id in ((3, "mail"), (2, "wiki"), (1, "blog"), (0, "mail")):
+        monkeypatch.setattr(host.restic, "age", hours * 3600)
+        send(host.url, f"volume/csi/{id}/backup?detach=true")
+        host.answer()
+    page.goto("#/backups")
+    expect(page.locator("tbody .id")).to_contain_text(["mail/", "blog/", "wiki/", "mail/"])
+    next_run = datetime.fromtimestamp(hours_ahead.timestamp() - 6 * 3600)
+    expect(card(page, "Target and schedule").locator("dd")).to_have_text(
+        ["/mnt/nas", "every 6h, kept for 30d, unless a volume has its own schedule", f"{next_run:%Y-%m-%d %H:%M}"]
+    )
+    fits_everybody(page, "backups")
+    page.set_viewport_size({"width": 1280, "height": 800})
+    page.screenshot(path=PICTURES / "backups-1280-light.png")
+
+    only_read = page.request.get("/v1/volumes/backups/target").json() | {"ReadOnly": True}
+    page.route("**/v1/volumes/backups/target*", lambda route: route.fulfill(json=only_read))
+    page.reload()
+    expect(card(page, "Target and schedule").locator("dd")).to_have_text(
+        ["/mnt/nas", "off, because this cluster only reads the target"]
+    )
 
 
 def test_a_recovered_volume_says_which_settings_have_come_back(page: Page, host: Host) -> None:

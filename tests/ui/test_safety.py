@@ -126,6 +126,31 @@ def test_a_cure_that_effects_share_stands_once_and_servers_come_last(page):
     )
 
 
+def test_a_dead_host_is_one_statement_with_its_cure_and_the_rest_is_folded(page, hosts):
+    effects = [{"Kind": "no-standby", "Text": f"{id} has no standby", "Cure": ""} for id in ("pg", "wiki")]
+    causes = [
+        {"Kind": "host-down", "Text": f"host {name} is down", "Cure": "Start a and b again.", "Effects": [place]}
+        for place, name in enumerate("ab")
+    ]
+    notice = {"Kind": "flood", "Weight": "notice", "Text": "the floor is wet"}
+    health = page.request.get("/v1/operator/health").json()
+    health |= {"Causes": causes, "Details": effects, "Notices": [notice]}
+    page.route("**/v1/operator/health*", lambda route: route.fulfill(json=health))
+    page.goto("#/")
+    visible = page.locator(":is(.problems, .notices) :is(p > span, .cure):visible")
+    expect(visible).to_have_text(["Host a is down", "Host b is down", "Start a and b again."])
+    assert page.locator(".problems").bounding_box()["y"] < page.locator(".safety").bounding_box()["y"]
+    for summary in page.locator("main summary").all():
+        summary.click()
+    expect(visible).to_contain_text(["Pg has no standby", "Wiki has no standby", "The floor is wet"])
+    fits_everybody(page, "unfolded")
+
+    for cause in causes:  # A scheduler's node has no cure of its own, so its effects say what to do.
+        cause["Cure"] = ""
+    page.reload()
+    expect(visible).to_have_text(["Host a is down", "Pg has no standby", "Host b is down", "Wiki has no standby"])
+
+
 def test_each_container_that_shares_a_claim_counts_as_a_writer(page, host):
     host.create("app", "fast")
     host.mount("app", 70, User(CONTAINER, "app"), User(CONTAINER, "stray"), User(SERVICE, "volstore-run-app.service"))

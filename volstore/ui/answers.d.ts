@@ -124,6 +124,25 @@ export interface BackupScheduleView {
   WhyInconsistent: string
 }
 
+export interface BackupTargetView {
+  At: string
+  Bandwidth: number
+  BeganEmpty: string[]
+  Cluster: string
+  Damaged: Record<string, string>
+  Every: string
+  IsRead: boolean
+  Keep: string
+  ModifyIndex: number
+  Namespace: string
+  OtherNamespaces: string[]
+  ReadOnly: boolean
+  Risks: string[]
+  SecretKeys: string[]
+  Target: string
+  Thinning: string
+}
+
 export interface CallStatusView {
   Attempt: number
   Code: string

@@ -44,6 +44,21 @@ async def test_two_commands_lead_to_a_backup_and_one_brings_it_back(password, ru
     assert json.loads(await run("backup list --json")) == []
 
 
+async def test_backups_are_listed_by_volume_unless_the_order_of_time_is_asked_for(password, run, cluster):
+    await run("create app --class fast")
+    for id in ("db", "app", "db"):
+        await run(f"backup create {id}")
+
+    async def listed(query):
+        return [row["VolumeID"] for row in (await cluster.admin("GET", f"/v1/volumes/backups{query}"))[1]]
+
+    assert await listed("") == ["app", "db", "db"]
+    assert await listed("?sort=time") == ["db", "app", "db"]
+    assert await listed("?sort=time&reverse=true&per_page=2") == ["db", "app"]
+    status, text = (await cluster.admin("GET", "/v1/volumes/backups?sort=size"))[:2]
+    assert (status, "expected one of volume, time" in text) == (400, True)
+
+
 async def test_the_password_is_printed_by_setup_and_shown_nowhere_else(password, run, cluster):
     assert password in await run(f"backup setup {S3}")
     await run("backup create db")

@@ -52,10 +52,17 @@ _BACKUP = schema_of(VolumeBackupView, "VolumeBackup")
 _BY_VOLUME_AND_TIME = paging.Order(
     lambda entry: f"{entry[0].namespace} {entry[2] or entry[1].volume} {entry[1].time:011} {entry[1].id}", sort=True
 )
+_ORDERS = {
+    "volume": _BY_VOLUME_AND_TIME,
+    "time": paging.Order(lambda entry: f"{entry[1].time:011} {_BY_VOLUME_AND_TIME.key(entry)}", sort=True),
+}
+_SORT = http.Parameter("sort", "volume, which is the default, or time.")
 
 
 def _list(call: http.Call) -> http.Query:
     namespace, volume_id, want = call.query.namespace, call.query.text("volume_id"), paging.wanted(call.query, _BACKUP)
+    if (sort := call.query.text("sort") or "volume") not in _ORDERS:
+        raise ApiError(400, f'validation: sort is "{http.printable(sort, 64)}"; expected one of {", ".join(_ORDERS)}')
 
     async def reply(state: State) -> http.Reply:
         acl, table = call.caller.rights(state).acl, state.volume_backups.repositories
@@ -68,7 +75,7 @@ def _list(call: http.Call) -> http.Query:
             if views.READS.inside(acl, row.namespace) and catalogue.is_shown(state, row):
                 now = volume.id if (volume := catalogue.volume_of(state, row)) is not None else ""
                 entries += [(row, saved, now) for saved in row.backups if volume_id in ("", now, saved.volume)]
-        return await paging.answer(entries, want, _BY_VOLUME_AND_TIME, lambda entry: views.backup_view(*entry), _BACKUP)
+        return await paging.answer(entries, want, _ORDERS[sort], lambda entry: views.backup_view(*entry), _BACKUP)
 
     return REPOSITORIES.watch_list(reply)
 
@@ -85,7 +92,7 @@ LIST = http.Read(
     need=views.READS,
     summary="List the backups of volumes' data, by volume and oldest first",
     answer=list[VolumeBackupView],
-    parameters=(http.NAMESPACE, VOLUME_ID, *http.LISTING, *http.BLOCKING),
+    parameters=(http.NAMESPACE, VOLUME_ID, _SORT, *http.LISTING, *http.BLOCKING),
     ask=_list,
 )
 LIST_SCHEDULES = http.Read(

@@ -5,18 +5,21 @@ import { ask, attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
 import { listing } from '../parts/listing.js'
-import { namespaceTag, section, stateOf } from '../parts/pieces.js'
-import { byCause } from '../parts/problems.js'
-import { ago } from '../parts/time_ago.js'
+import { facts, namespaceTag, section, stateOf } from '../parts/pieces.js'
+import { byCause, problemList } from '../parts/problems.js'
+import { ago, local } from '../parts/time_ago.js'
 import { withDenials } from '../rights.js'
 import { bytes, capital, counted, scheduleInWords } from '../words.js'
 import { INCONSISTENT } from './lifecycle_actions.js'
 
 /** @typedef {import('../answers.js').VolumeBackupView & {denied: string}} Row `denied`: why the token may not restore it. */
+/** @typedef {import('../answers.js').BackupTargetView} Target */
 /** @typedef {{rows: Row[], more: boolean, schedule?: import('../answers.js').BackupScheduleView}} OfVolume */
 
 /** A volume's page shows at most this many backups. */
 const LATEST = 5
+/** The targets of this many namespaces are shown, besides those of the listed backups. */
+const NAMESPACES = 10
 /** @type {Record<string, string>} */
 const DOUBTS = {
   inconsistent: INCONSISTENT,
@@ -105,21 +108,61 @@ async function problems(signal) {
   return causes.flatMap((cause) => (isOfBackups(cause) ? [cause] : (cause.effects ?? []).filter(isOfBackups)))
 }
 
+/** As on the servers, the periods count from the time `At` on the first day of 1970. @param {Target} target */
+function nextRun({ Every: period, At: at }) {
+  const part = (/** @type {string} */ unit) => Number(period.match(`([\\d.]+)${unit}`)?.[1] ?? 0)
+  const every = (part('h') * 3600 + part('m') * 60 + part('s')) * 1000
+  const now = Date.now()
+  return local(new Date(now + every - ((now - Date.parse(`1970-01-01T${at}Z`)) % every))).slice(0, -3)
+}
+
+/** @param {Target} target */
+function targetCard(target) {
+  const isOn = !target.ReadOnly && target.Every
+  const schedule = target.ReadOnly
+    ? 'off, because this cluster only reads the target'
+    : `${scheduleInWords(target) || 'off'}, unless a volume has its own schedule`
+  return section(
+    target.Namespace === 'default' ? 'Target and schedule' : `Target and schedule of namespace ${target.Namespace}`,
+    facts([
+      ['Target', h('span', { class: 'id' }, target.Target)],
+      ['Schedule', schedule],
+      ['Also kept', target.Thinning],
+      ['Next run', isOn && nextRun(target)],
+    ]),
+  )
+}
+
+/** @param {Row[]} rows @param {AbortSignal} signal */
+async function above(rows, signal) {
+  /** @type {{Name: string}[]} */
+  const first = (await attempt(get('namespaces', {}, signal))).value?.slice(0, NAMESPACES) ?? []
+  const names = new Set(['default', ...first.map((row) => row.Name), ...rows.map((row) => row.Namespace)])
+  const read = (/** @type {string} */ namespace) => attempt(get('volumes/backups/target', { namespace }, signal))
+  const [causes, found] = await Promise.all([problems(signal), Promise.all([...names].map(read))])
+  return () => [problemList(causes), found.map(({ value }) => value && targetCard(value))]
+}
+
 export const backups = listing({
   title: 'Backups',
   path: 'backups',
   from: 'volumes/backups',
-  query: { namespace: '*' },
+  query: { namespace: '*', sort: 'time', reverse: true },
   search: ['Name', 'VolumeID'],
   completed: withDenials,
-  problems,
+  above,
   key: (/** @type {Row} */ backup) => `${backup.Namespace} ${backup.ID}`,
-  answer: (rows, more) => `${counted(rows.length, 'backup')}${more ? ' on this page' : ''}, by volume.`,
+  answer: (rows, more) => `${counted(rows.length, 'backup')}${more ? ' on this page' : ''}, newest first.`,
   columns: [
     { name: 'Backup', cell: (backup) => [described(backup), h('small', {}, namespaceTag(backup.Namespace))] },
     { name: 'Actions', buttons: true, cell: (backup) => actions(backup, backup.VolumeID) },
   ],
-  empty: ['No backups yet', 'An operator sets them up with ', h('code', {}, 'volstore volume backup setup'), '.'],
+  empty: [
+    'No backups yet',
+    'An operator sets the target and the schedule with ',
+    h('code', {}, 'volstore volume backup setup'),
+    '.',
+  ],
 })
 
 /** @param {string} namespace @param {string} id @param {AbortSignal} signal @returns {Promise<OfVolume>} */

@@ -1,4 +1,4 @@
-/** Is all well? Where services run after a failover, whether the data is safe, problems, figures, changes, servers. */
+/** Is all well? Where services run after a failover, problems, whether the data is safe, figures, changes, servers. */
 
 import { to, volumeAddress } from '../address.js'
 import { attempt, get } from '../api.js'
@@ -67,8 +67,8 @@ function draw({ health, found, plugins, changes, usage, nodes, local, pause, sto
   return [
     safety.value && failedOver(safety.value),
     head(health.value ? verdict(problems, safety.value) : 'Overview', answer(health.value)),
-    safety.value && safetyFigures(safety.value),
     problemList(problems),
+    safety.value && safetyFigures(safety.value),
     !problems.some((problem) => problem.Kind === 'failover-paused') && pauseWarning(pause.value),
     h(
       'div',

@@ -3,7 +3,6 @@
  *
  * @typedef {import('../dom.js').Child} Child
  * @typedef {import('../address.js').Address} Address
- * @typedef {import('./problems.js').Cause} Cause
  */
 
 /**
@@ -11,12 +10,12 @@
  * @typedef {{title: string, path: string, answer: (rows: Row[], more: boolean) => Child, key: (row: Row) => string,
  *   columns: import('./table.js').Column<Row>[], search?: string[], query?: Record<string, string | boolean>,
  *   states?: Record<string, string>, empty: [string, ...Child[]], hint?: string, actions?: () => Child,
- *   from?: string, kind?: string, fades?: boolean, problems?: (signal: AbortSignal) => Promise<Cause[]>,
+ *   from?: string, kind?: string, fades?: boolean, above?: (rows: Row[], signal: AbortSignal) => Promise<() => Child>,
  *   completed?: (rows: any[], signal: AbortSignal) => Promise<Row[]>}} List
  *   `path` is the page's own, and the API's unless `from` is; `completed` adds to rows what other requests know;
  *   `search`: the fields in which a text is looked for; `states`: by what is said
  *   of rows, the expression that takes those; `empty`: what is said where there is nothing.
- *   `problems` loads the problems that are shown above the list.
+ *   `above` loads what is shown above the list.
  */
 
 import { present, to } from '../address.js'
@@ -25,7 +24,6 @@ import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { adjust } from '../showing.js'
 import { chip, chips, head, nothing } from './pieces.js'
-import { problemList } from './problems.js'
 import { table } from './table.js'
 
 const PAGE = 100
@@ -42,12 +40,12 @@ export function listing(list) {
       query: { ...always, per_page: PAGE, next_token: query.from, filter: both.join(' and ') },
       signal,
     })
-    const problems = (await list.problems?.(signal)) ?? []
-    return { rows: (await list.completed?.(value, signal)) ?? value, next, problems }
+    const above = await list.above?.(value, signal)
+    return { above, rows: (await list.completed?.(value, signal)) ?? value, next }
   }
 
-  /** @param {{rows: Row[], next: string, problems: Cause[]}} data @param {Address} at */
-  function draw({ rows, next, problems }, { query }) {
+  /** @param {{rows: Row[], next: string, above?: () => Child}} data @param {Address} at */
+  function draw({ rows, next, above }, { query }) {
     const address = (/** @type {Record<string, string>} */ change) => to([path], { ...present().query, ...change })
     const narrowed = query.search || query.state
     return [
@@ -56,7 +54,7 @@ export function listing(list) {
         rows.length || narrowed ? answer(rows, next !== '' || Boolean(query.from)) : (hint ?? ''),
         actions?.(),
       ),
-      problemList(problems),
+      above?.(),
       search.length > 0 &&
         (rows.length > 0 || narrowed) &&
         searchField(title, query.search, (text) => adjust(address({ search: text, from: '' }))),

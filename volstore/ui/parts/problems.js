@@ -8,7 +8,7 @@ import { withCode } from './pieces.js'
 
 /** @typedef {import('../answers.js').ProblemView} Problem */
 
-/** A cause with more effects than this is folded at first. */
+/** A cause without a cure of its own shows its effects at first, unless it has more than this. */
 const OPEN = 6
 /** The server's texts give a node's ID and state after its name. Here a link leads to the node instead. */
 const NODE_ID = /\([0-9a-f-]{36}, (up|down)\)/g
@@ -23,12 +23,23 @@ const curedOnce = (all) => all.map((one, place) => (one.Cure === all[place + 1]?
 
 /** @param {string} name @param {Cause[]} causes */
 const list = (name, causes) =>
-  causes.length > 0 && h('ul', { class: name, key: name, 'aria-label': capital(name) }, curedOnce(causes).map(item))
+  causes.length > 0 &&
+  h(
+    'ul',
+    { class: name, key: name, 'aria-label': capital(name) },
+    curedOnce(causes).map((cause, place) => item(cause, Boolean(causes[place].Cure))),
+  )
 
-/** The problems, and below them the notices. @param {Cause[]} all */
+/** The problems, and below them the notices, which can wait while a host is down. @param {Cause[]} all */
 export function problemList(all) {
   const problems = all.filter((cause) => !isNotice(cause))
-  return [list('problems', problems), list('notices', all.filter(isNotice))]
+  const notices = list('notices', all.filter(isNotice))
+  const folds = notices && problems.some((cause) => cause.Kind === 'host-down')
+  const summary = h('summary', {}, counted(all.length - problems.length, 'notice'))
+  return [
+    list('problems', problems),
+    folds ? h('details', { class: 'later', key: 'later' }, summary, notices) : notices,
+  ]
 }
 
 /**
@@ -60,8 +71,8 @@ export function belowDeadNodes(problems) {
     .map((cause) => ({ ...cause, effects: problems.filter((problem) => causeOf(problem) === cause) }))
 }
 
-/** @param {Cause} cause */
-function item(cause) {
+/** @param {Cause} cause @param {boolean} hasCure */
+function item(cause, hasCure) {
   const { effects = [] } = cause
   if (!effects.length) return h('li', {}, icon(isNotice(cause) ? 'warn' : 'bad'), sentence(cause))
   // What concerns data comes before what concerns servers.
@@ -77,7 +88,7 @@ function item(cause) {
       sentence(cause),
       h(
         'details',
-        { open: effects.length <= OPEN },
+        { key: `${hasCure}`, open: !hasCure && effects.length <= OPEN },
         h('summary', {}, counted(effects.length, 'effect')),
         h('ul', {}, below),
       ),
