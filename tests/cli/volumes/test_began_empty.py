@@ -166,3 +166,30 @@ async def test_backups_that_nobody_can_miss_are_no_problem(lost, run, cluster, c
     await serve(cluster)
     await run("backup setup /backups")
     assert kinds(cluster) == []
+
+
+@pytest.mark.parametrize("reverts", [0, 1])
+async def test_the_backup_of_a_mistake_is_not_chosen_after_its_disk_has_left_the_bin(lost, run, cluster, reverts):
+    await run("create pg --class fast")
+    await run("backup setup /backups")
+    await save(run, cluster, "fresh", -60)
+    await run("revert pg --from-backup pg/1970")
+    await run("bin empty --yes")
+    for _ in range(reverts):
+        await run("revert pg --from-backup pg/1970")
+    assert "fits the backups of 2 volumes" in await run("revert pg --from-backup pg", code=1)
+    await save(run, cluster, "recovered", 60)
+    await run("create copy --from-backup pg")
+    assert data_of(cluster, "copy") == "recovered"
+
+
+async def test_the_name_is_ambiguous_if_the_other_cluster_has_gone_on_saving(lost, run, cluster):
+    """A second site has recovered pg as a rehearsal, and wants the newest data once the first site is lost."""
+    await run("create pg --from-backup pg")
+    await save(run, cluster, "rehearsed", -60)
+    ((made, _),) = lost.backups.values()
+    lost.backups["2" * 64] = replace(made, id="2" * 64, time=int(time.time())), "newest"
+    choices = (await run("revert pg --from-backup pg", code=1)).splitlines()
+    assert "a volume of the other cluster" in choices[-1]
+    await run(choices[-1].partition(": volstore volume ")[2])
+    assert data_of(cluster, "pg") == "newest"

@@ -46,26 +46,26 @@ async def choose(call: http.Call, name: str, command_for: Callable[[str], str]) 
     if refusal := catalogue.target_refusal(call.service.registry.state, call.query.namespace):
         raise ApiError(*refusal)
     volume_id = name.partition("/")[0]
-    chosen = _of_present_volume(call, name) or await _among_all(call, name, command_for)
+    chosen = await _meant(call, name, command_for)
     check_rights(call, chosen.repository)
     call.remarks.extend(_warnings(call.service.registry.state, volume_id, chosen))
     return f"{volume_id}/{chosen.saved.id}"
 
 
-def _of_present_volume(call: http.Call, name: str) -> Listed | None:
-    """A volume's name means that volume's newest backup, whoever else has used the name. But whoever has let a volume
-    begin empty by mistake wants the older data, and must not get a backup of that mistake unasked."""
-    state = call.service.registry.state
-    if "/" in name or (volume := state.volume(call.query.namespace, name)) is None:
+def _of_present_volume(state: State, namespace: str, volume_id: str, found: list[Listed]) -> Listed | None:
+    """A volume's name means that volume's newest backup, and not the older backups of others that had the name. But the
+    user must choose if another backup is newer, or if the volume may have begun empty by mistake."""
+    if (volume := state.volume(namespace, volume_id)) is None:
         return None
     life = catalogue.life_of(state, volume)
-    if not (own := [listed for listed in visible(call, name) if listed.repository.disk == life]):
+    if not (own := [listed for listed in found if listed.repository.disk == life]):
         return None
     newest = _newest(own)
-    return None if began_empty.may_be_mistake(state, volume, newest.saved) else newest
+    is_overtaken = any(row.disk != life and saved.time > newest.saved.time for row, saved in found)
+    return None if is_overtaken or began_empty.may_be_mistake(state, volume, newest.saved) else newest
 
 
-async def _among_all(call: http.Call, name: str, command_for: Callable[[str], str]) -> Listed:
+async def _meant(call: http.Call, name: str, command_for: Callable[[str], str]) -> Listed:
     """Return the only backup that the name can mean. Raises ApiError."""
     registry, namespace, (volume_id, slash, _) = call.service.registry, call.query.namespace, name.partition("/")
     if registry.state.has(levels.BACKUP_OWNERS) and _is_management(call) and _may_be_outdated(call, name):
@@ -75,6 +75,8 @@ async def _among_all(call: http.Call, name: str, command_for: Callable[[str], st
             raise ApiError(502, f"{text}. To name a backup in full, see {catalogue.advice('list', namespace)}")
     if not (found := visible(call, name)):
         raise ApiError(*catalogue.no_backup(namespace, name))
+    if not slash and (present := _of_present_volume(registry.state, namespace, volume_id, found)):
+        return present
     volumes: dict[object, list[Listed]] = {}
     for listed in found:
         volumes.setdefault(ownership.source_of(listed.repository), []).append(listed)

@@ -58,10 +58,18 @@ def _is_accepted(state: State, volume: Volume) -> bool:
 
 def may_be_mistake(state: State, volume: Volume, saved: Saved) -> bool:
     """Whether the volume's own backup `saved` is of a disk that began empty, and that the owner hasn't accepted. A
-    revert passes such backups on to the new disk, so the former disks in the bin count too."""
+    revert passes such backups on to the new disk, so the former disks in the bin count too. If the backup's disk has
+    left the bin, nothing tells how that disk began."""
     former = (row for row in state.kept.named(volume.namespace, volume.id) if row.why == REVERTED)
     disks = [volume, *(row.volume for row in former if saved.time * SECOND < row.date)]
-    return any(_began_empty(state, one) for one in disks) and not _is_accepted(state, volume)
+    is_unknown = all(_may_have_come_after(state, one, saved) for one in disks)
+    return (is_unknown or any(_began_empty(state, one) for one in disks)) and not _is_accepted(state, volume)
+
+
+def _may_have_come_after(state: State, volume: Volume, saved: Saved) -> bool:
+    """Whether a revert may have given the volume this disk after the backup. A revert counts as a change."""
+    is_reverted = lives.born(state, volume.plugin_id, volume.external_id) > volume.create_index
+    return is_reverted and dates(volume)[1] // SECOND > saved.time
 
 
 def _older_ways(state: State, volume: Volume) -> list[Way]:
