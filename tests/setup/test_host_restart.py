@@ -76,3 +76,11 @@ def test_needrestart_spares_only_the_server():
     ask = "my %nrconf; eval do { local $/; <STDIN> }; die $@ if $@; my $o = $nrconf{override_rc};"
     ask += 'for my $unit (@ARGV) { print "$unit=$o->{$_}" for grep { $unit =~ /$_/ } keys %$o }'
     assert subprocess.check_output(["perl", "-e", ask, *UNITS], input=file.text, text=True) == "volstore.service=0"
+
+
+@pytest.mark.parametrize(("code", "restarted"), [(0, list(UNITS[1:])), (101, [])])
+def test_a_policy_without_a_first_line_for_its_interpreter_is_obeyed(host, tmp_path, code, restarted):
+    """Many images make that file with `echo exit 0`, which a shell runs, although the kernel doesn't."""
+    (tmp_path / "policy").write_text(f'[ "$1" != volstore ] || exit 101\nexit {code}\n')
+    host_restart.restart_host(host.machine)
+    assert host.restarted == restarted

@@ -76,7 +76,9 @@ def _is_forbidden(unit: str) -> bool:
     """The policy binds the package's script, and not a person who types the command."""
     if "DPKG_MAINTSCRIPT_NAME" not in os.environ or not os.access(_POLICY, os.X_OK):
         return False
-    if subprocess.call([_POLICY, unit.removesuffix(".service"), "restart"], stdin=subprocess.DEVNULL) != _FORBIDDEN:
+    # A shell asks, as in Debian's own tools, because many such scripts have no line that begins with #!.
+    asking = ["/bin/sh", "-c", '"$0" "$1" restart', _POLICY, unit.removesuffix(".service")]
+    if subprocess.call(asking, stdin=subprocess.DEVNULL) != _FORBIDDEN:
         return False
     complain(f"{_POLICY} forbids restarting {unit}. When it suits you, run `volstore setup restart`")
     return True
