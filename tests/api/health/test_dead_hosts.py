@@ -14,6 +14,7 @@ from tests.problems import seen
 from volstore.api.common.views import encode
 from volstore.api.health import checks, dead_hosts
 from volstore.api.health.report import health_view
+from volstore.api.health.server_hosts import FEW_SERVERS
 from volstore.api.operator.health import NO_LEADER, SERVER
 from volstore.cli.operator import problems as printing
 from volstore.core.attachments.commands import FenceNode
@@ -121,3 +122,12 @@ def test_without_a_leader_no_command_for_a_host_is_advised(read):
 def test_a_silent_server_on_a_living_host_keeps_the_advice_to_read_its_log(read):
     for text in read(troubles.healthy().state, SILENT):
         assert ("`journalctl -u volstore` on a" in text, "replace" in text) == (True, False)
+
+
+def test_a_silent_server_has_no_second_cure_in_the_notice_about_the_majority(read):
+    notice, state = Problem(FEW_SERVERS, "the service wouldn't fail over"), troubles.taken_over().state
+    for text in read(state, notice)[:2]:
+        assert notice.cure in text
+    for text in read(state, SILENT, notice)[:2]:
+        assert notice.text in text
+        assert notice.cure not in text

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from volstore.api.health.server_hosts import FEW_SERVERS
 from volstore.api.operator.health import NO_LEADER, SERVER, silent_server
 from volstore.common.text import command_line
 from volstore.core.attachments.problems import NODE_OFF, NODE_SILENT, PLUGIN_UNHEALTHY, STANDBYS_BLOCKED, fence_helps
@@ -65,6 +66,8 @@ def as_facts(state: State, problems: Sequence[Problem]) -> list[Problem]:
     hosts = effects_of(state, problems)
     cures, found = cures_of(state, problems, hosts), list(problems)
     withheld, node_ids = {position for host in cures for position in hosts[host]}, {host.node_id for host in cures}
+    if any(silent_server(problem) for problem in problems):  # That server's cure also ends this notice.
+        withheld.update(position for position, problem in enumerate(problems) if problem.kind == FEW_SERVERS)
     for position, problem in enumerate(problems):
         # A problem may quote a stored refusal, which advises a fence.
         found[position] = problem._replace(text=without_fence_advice(state, problem.text, node_ids))
