@@ -14,8 +14,9 @@ from tests.core.replicas.cluster import held, sees
 from tests.core.volume_backups.saving_fleet import SavingFleet
 from tests.ui.hosts import GIB, Host, send
 from tests.ui.replicating_hosts import CLASS, ReplicatingHost, create_replicated
+from volstore.cli.operator.cluster_status import show_cluster
 from volstore.cli.volumes import overview
-from volstore.client import HttpError, SyncClient
+from volstore.client import Connection, HttpError, SyncClient
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.store.levels import LEVEL
@@ -104,6 +105,22 @@ async def test_a_dead_host_comes_first_with_its_effects_and_its_service(url, cli
     assert "* notice: volume logs is abnormal on node db-a (up), says its plugin: it is on fire" in lines
     assert lines[lines.index("Host Server Node Volumes") + 1] == "db-b - down 1"
     assert lines[lines.index("Service on volume State Host Standbys Fails over") + 1] == "orders down db-b db-a -"
+
+
+@pytest.mark.parametrize(
+    ("nodes", "named"),
+    [(["a", "b", "c"], ""), (["a", "b"], "c"), (["a"], "b, c"), (["db-1"], ""), ([], "")],
+    ids=["all", "two", "one", "apart", "none"],
+)
+async def test_a_running_server_without_a_node_is_named_if_other_servers_are_nodes(url, capsys, nodes, named):
+    def show() -> None:
+        for number, name in enumerate(nodes, 1):
+            Host(url, number, name, "san")
+        show_cluster(SyncClient(Connection(url)), {"a": "leader", "b": "alive", "c": "alive", "d": "failed"})
+
+    await asyncio.to_thread(show)
+    said = re.findall("No node runs on (.*), so .* `volstore setup server`", capsys.readouterr().out)
+    assert said == ([named] if named else [])
 
 
 async def test_a_server_for_experiments_shows_its_volumes_and_only_counts_the_sample_nodes(url, cli):

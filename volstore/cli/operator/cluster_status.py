@@ -119,6 +119,13 @@ def _show_hosts(servers: dict[str, str], nodes: list[Row]) -> None:
     rows += [(name, state, "-", "-") for name, state in servers.items() if name not in named]
     rows.sort(key=lambda row: (row[1] in ("-", "leader", "alive") and row[2] in ("-", "ready"), row[1] == "-", row[0]))
     _short_table(["Host", "Server", "Node", "Volumes"], rows, "volstore node status")
+    # If no server is a node, the owner keeps servers and nodes apart on purpose.
+    bare = sorted(name for name, state in servers.items() if name not in named and state in ("leader", "alive"))
+    if bare and named & servers.keys():
+        echo(
+            f"No node runs on {printable(listed(bare))}, so no volume can be stored or mounted there. To change that, "
+            "run `volstore setup server` there again, with options for storage such as --replicated 50GiB."
+        )
 
 
 def _is_idle_sample(node: Row) -> bool:
