@@ -130,7 +130,7 @@ class Setup(Struct, frozen=True, kw_only=True):
 
 
 class Found(Struct, frozen=True, kw_only=True):
-    """A repository that the catalogue names. `damage` says why it can't be read."""
+    """A repository that the catalogue names. `damage` says why it can't be read, or not all of it."""
 
     folder: Folder
     volume: _Name

@@ -378,3 +378,15 @@ def test_the_repair_that_health_advises_mends_a_repository_that_has_lost_a_pack(
     for words in re.findall("`restic -r PLACE (.*?)`", advice):
         subprocess.run(**node.by_hand(*words.split()), capture_output=True, check=words.startswith("repair"))
     assert node.do(Check, folder=FOLDER, known=(node.first.id,)) == Report(repaired=(node.first.id,))
+
+
+def test_the_repair_that_health_advises_mends_a_repository_with_an_unreadable_snapshot(node):
+    file = node.repository / "snapshots" / node.first.id
+    file.unlink()
+    file.write_bytes(b"")
+    advice = problems._repair("PLACE", node.do(Check, folder=FOLDER).damage)
+    (words,) = re.findall('because of "(.*?)", first delete that file from the folder snapshots', advice)
+    said = subprocess.run(**node.by_hand("check"), capture_output=True, text=True, check=False).stderr
+    (id,) = re.findall(f"failed to load snapshot (.*?):.*{words}", said)
+    next((node.repository / "snapshots").glob(f"{id}*")).unlink()
+    assert node.do(Check, folder=FOLDER, known=(node.first.id,)) == Report(gone=(node.first.id,))

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from volstore.node.backups import repository
-from volstore.protocol.backup_jobs import Check, Report
+from volstore.protocol.backup_jobs import Check, Report, Setup
 
 _STRICT = """#!{python}
 # restic as its main branch was after 0.19.1: `snapshots` prints no list, and fails at the first unreadable snapshot.
@@ -44,3 +44,22 @@ def test_unreadable_snapshots_block_neither_a_restore_nor_the_report_of_their_da
     report = node.do(Check, folder=node.repository.name, known=(node.first.id, newer.id))
     assert report == Report(gone=(node.first.id,), damage=report.damage)
     assert "snapshot" in report.damage
+
+
+def test_a_reading_says_that_a_backup_may_be_missing_from_its_list(node, restic):
+    """After a total loss, nothing else tells the owner that the backup which is restored isn't the newest."""
+    older = set((node.repository / "snapshots").iterdir())
+    (node.volume / "rows").write_text("newer")
+    newer = node.save(parent=node.first.id).made
+    file = max(set((node.repository / "snapshots").iterdir()) - older, key=lambda file: file.stat().st_mtime_ns)
+    whole = file.read_bytes()
+    file.unlink()
+    file.write_bytes(b"")
+    shutil.rmtree(node.folder / "home")  # A new cluster has no cache.
+    (found,) = node.do(Setup, may_create=False).repositories
+    assert found.backups == (node.first,)
+    assert "even the newest" in found.damage
+    assert node.restore(node.first.id) == Report()
+    file.write_bytes(whole)
+    (found,) = node.do(Setup, may_create=False).repositories
+    assert (found.backups, found.damage) == ((node.first, newer), "")

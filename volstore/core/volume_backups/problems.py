@@ -171,13 +171,15 @@ def _of_repository(state: State, row: Repository, volume: Volume | None) -> Iter
 
 
 def _repair(address: str, damage: str) -> str:
-    """restic's check advises a command only for a pack with wrong content, and none for a file that is missing."""
+    """restic's check advises a command only for a pack with wrong content, and none for a file that is missing. No
+    command of restic removes a snapshot that it can't read."""
     if damage.endswith(phrases.REPOSITORY_GONE):
         return "If that folder was moved, or you have a copy, put the folder back"
     restic = f"restic -r {shlex.quote(address)}"
     return (
         f"To mend them, run `{restic} repair index`, then `{restic} check --read-data` and any `repair packs` that it "
-        f"prints, and then `{restic} repair snapshots --forget`"
+        f"prints, and then `{restic} repair snapshots --forget`. If that check can't load a snapshot because of "
+        '"invalid data", first delete that file from the folder snapshots'
     )
 
 

@@ -25,6 +25,7 @@ from volstore.protocol.backup_jobs import CATALOGUE, MOST_BACKUPS, PAGE, Catalog
 SETUP_SECONDS = 15.0
 """How long `setup` waits for the target's first answer. A user is waiting, and may have mistyped the address."""
 _ENTRY_TAG = "repository"
+_INCOMPLETE = "restic can't read some snapshot, so the list may lack a backup, even the newest"
 
 
 class WrongTarget(Exception):
@@ -101,10 +102,13 @@ class Target:
         owners = {entry.owner.cluster: entry.owner for entry in lines if entry.owner is not None}
         found = partial(Found, folder=lines[-1].folder, volume=lines[-1].volume, owners=tuple(owners.values()))
         try:
-            _, listing = await self.open(lines[-1].folder)
+            repository, listing = await self.open(lines[-1].folder)
+            if not listing.is_complete:  # The repository's cluster may just have pruned that snapshot.
+                listing = await repository.look_again()
         except Damaged as damage:
             return found(damage=str(damage))
-        return found(backups=tuple(listing.good.values())[-MOST_BACKUPS:], repaired=listing.repaired())
+        backups = tuple(listing.good.values())[-MOST_BACKUPS:]
+        return found(backups=backups, repaired=listing.repaired(), damage="" if listing.is_complete else _INCOMPLETE)
 
     async def open(self, folder: str, needed: str = "") -> tuple[Repository, Listing]:
         """Return a repository that must exist, with its snapshots. If the backup `needed` is among them, others may be
