@@ -35,8 +35,10 @@ _EXPORTS = Path("/run/volstore-exports")
 def from_options(
     machine: Machine, exports: Sequence[str], directories: Sequence[str], *, named: bool = False
 ) -> list[Storage]:
-    """Raises click.UsageError."""
+    """A storage that is given twice counts once, because scripts for 0.6.0 add their options to the line of
+    `volstore node replace`, which has them already. Raises click.UsageError."""
     storages: list[Storage] = [LocalStorage(machine)] if named else []
+    shared: list[tuple[str, Path, str]] = []
     for given in exports:
         plugin_id, export = _split("--nfs", given, "nfs")
         try:
@@ -44,13 +46,13 @@ def from_options(
         except ValueError as error:
             raise click.UsageError(f"--nfs: {error}") from None
         exports_folder = _EXPORTS if machine.directory is None else machine.directory / "exports"
-        storages.append(SharedStorage(machine, plugin_id, exports_folder / plugin_id, export))
+        shared.append((plugin_id, exports_folder / plugin_id, export))
     for given in directories:
         plugin_id, directory = _split("--shared-dir", given, "shared")
         if not directory.startswith("/") or not directory.isprintable():
             raise click.UsageError(f"--shared-dir: {directory!r} is no absolute path")
-        storages.append(SharedStorage(machine, plugin_id, Path(directory).resolve(), ""))
-    return storages
+        shared.append((plugin_id, Path(directory).resolve(), ""))
+    return [*storages, *(SharedStorage(machine, *each) for each in dict.fromkeys(shared))]
 
 
 def adjust_host(machine: Machine) -> None:
