@@ -353,6 +353,8 @@ def node_files(directory):
         stored |= hold_and_batch(Path(directory))
     if feature_level() >= 13:
         stored["left"] = left_container(Path(directory), *stored["holds"])
+    if feature_level() >= 14:
+        stored |= {"crash": last_boot(Path(directory)), "other servers": other_servers(Path("server"))}
     json.dump(msgspec.to_builtins(stored), sys.stdout)
 
 
@@ -401,6 +403,24 @@ def left_container(directory, hold):
     return folder.name
 
 
+def last_boot(directory):
+    """Store what a node agent keeps while it runs in the boot "b", which follows a crash. Return its attributes."""
+    from volstore.node.last_boot import LastBoot
+
+    LastBoot(directory, "crashed")._note()
+    present = LastBoot(directory, "b")
+    present._note()
+    return present.attributes()
+
+
+def other_servers(data_dir):
+    """Store the addresses that a server notes for the commands on its host, and return them."""
+    addresses = {"s2": "192.0.2.2:4646", "s3": "[2001:db8::3]:4646"}
+    data_dir.mkdir()
+    importlib.import_module("volstore.common.other_servers").write(data_dir, addresses)
+    return addresses
+
+
 def replica_files(directory):
     """Write the files that a host keeps beside a replicated copy, and print what `read_replica_files` finds in them."""
     from volstore.formats.toml import toml
@@ -444,6 +464,8 @@ def read_replica_files(directory):
         "settings": settings.load(folder / "replicated.toml"),
         "logical volumes": names.names_of(names.volume_id_for("Größe-1"), "c1"),
     }
+    if feature_level() >= 14:
+        found["left in order"] = {key.external_id: store.left_in_order(key) for key in store.pairs}
     if (folder / "c1.metadata").exists():
         found["mark"] = importlib.import_module("volstore.node.replicas.marks").read(str(folder / "c1.metadata"), "c1")
     sys.stdout.buffer.write(msgspec.json.encode(found))

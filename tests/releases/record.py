@@ -8,7 +8,7 @@ lists.json        the lists and patterns that its commands read
 story.tar.xz      a plain and an encrypted data directory and backup with every kind of command (story.py), with the
                   digest after each command and the release's answers to reads
 histories.xz      short lists of commands from the release's own tests, with their outcomes, digests and states
-files.tar.xz      a node agent's state directory, and a contexts file
+files.tar.xz      a node agent's state directory, a server's note of the other servers, and a contexts file
 replicas.tar.xz   the files that a host keeps beside a replicated copy, and the mark in that copy's metadata
 backups.tar.xz    a target with backups of volumes, its password, and the files of each backup (backup_target.py)
 

@@ -11,6 +11,7 @@ from tests.node.backups.servers import program
 from tests.releases import backup_target, trees
 from tests.releases.site import running
 from volstore.cli_common import contexts
+from volstore.common import other_servers
 from volstore.core.codec import decode, encode
 from volstore.core.fsm import Fsm
 from volstore.linux.mounts.mountinfo import MountTable
@@ -19,6 +20,7 @@ from volstore.node.holds.hold_store import HoldStore
 from volstore.node.holds.left_containers import LeftContainers
 from volstore.node.host import state_dir as place
 from volstore.node.host.state_dir import load_identity
+from volstore.node.last_boot import LastBoot
 from volstore.node.reconcile.record_store import RecordStore
 
 ARCHIVES = sorted(
@@ -30,6 +32,7 @@ WITH_FILES = [one for one in trees.RELEASES if (trees.RECORDS / one / "files.tar
 WITH_COPIES_AND_BACKUPS = sorted(set(trees.RELEASES) - {"a31797f", "1db1853f", "cc3796d3", "91cd7c68"})
 WITH_HOLDS = [one for one in WITH_COPIES_AND_BACKUPS if one != "9c88811d"]
 SINCE_LEVEL_13 = [one for one in WITH_HOLDS if one != "3325e9e6"]
+SINCE_LEVEL_14 = [one for one in SINCE_LEVEL_13 if one != "92799699"]
 ALWAYS_REFUSED = "begin-job"
 """No release has a kind of job that this command could begin, so only its refusal can be recorded."""
 FILLED_SINCE = ("Hash", "AccessMode", "AttachmentMode")
@@ -175,6 +178,11 @@ def test_a_node_agent_keeps_its_identity_and_its_records(release, tmp_path, monk
     if release in SINCE_LEVEL_13:
         monkeypatch.chdir(tmp_path)  # The recorded path of Docker's records is relative.
         assert LeftContainers(directory / "left-containers.json").of("v") == [expected["left"]]
+    if release in SINCE_LEVEL_14:
+        assert LastBoot(directory, "b").attributes() == expected["crash"] != {}
+        assert other_servers.read(tmp_path / "server") == expected["other servers"]
+        (directory / "crashed-at").unlink()  # Now only the recorded boot can tell of a crash.
+        assert [bool(LastBoot(directory, boot).attributes()) for boot in ("b", "next")] == [False, True]
 
 
 @pytest.mark.parametrize("release", WITH_FILES)
