@@ -64,11 +64,14 @@ async function load(_, signal) {
 function draw({ health, found, plugins, changes, usage, nodes, local, pause, storage, safety, incidents }) {
   const problems = health.value ? byCause(health.value) : []
   const hostVolumes = local.value?.length ?? 0
+  // The figures of safety belong on a phone's first screen, unless a dead host explains why they are bad.
+  const isHostDown = problems.some((problem) => problem.Kind === 'host-down')
   return [
     safety.value && failedOver(safety.value),
     head(health.value ? verdict(problems, safety.value) : 'Overview', answer(health.value)),
-    problemList(problems),
+    isHostDown && problemList(problems),
     safety.value && safetyFigures(safety.value),
+    !isHostDown && problemList(problems),
     !problems.some((problem) => problem.Kind === 'failover-paused') && pauseWarning(pause.value),
     h(
       'div',
