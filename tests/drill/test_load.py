@@ -208,9 +208,9 @@ async def test_a_cluster_that_really_lost_writes_is_found_out(tmp_path: Path) ->
     assert {KEPT, LINEARIZABLE} <= {name for name, check in checks.items() if not check.passed}
     assert checks[ORDER].passed, "a recovery makes the index jump ahead, so no index is given out twice"
     # The shortest history is readable: an answer, and the one that contradicts it.
-    shown = checks[LINEARIZABLE].history
+    shown, volume = checks[LINEARIZABLE].history, rf"{load.prefix}(-claimed)?-\d+-\d+"
     assert 2 <= len(shown) <= 8, shown
-    assert len({found[0] for line in shown if (found := re.search(rf"{load.prefix}-\d+-\d+", line))}) == 1, shown
+    assert len({found[0] for line in shown if (found := re.search(volume, line))}) == 1, shown
 
 
 async def test_a_cluster_that_does_not_answer_is_no_ground_for_a_load() -> None:
