@@ -36,11 +36,26 @@ threading.Thread(target=stay).start()
 """
 
 
+def cpu_for_binding(file: Path) -> str:
+    """Linux binds a mount namespace to a file only if its ID exceeds ours, and 6.18 counts those IDs for each CPU."""
+    file.touch()
+    syscalls.bind(str(file), str(file))
+    syscalls.make_private(str(file))
+    for cpu in map(str, sorted(os.sched_getaffinity(0))):
+        trial = ["taskset", "-c", cpu, "unshare", f"--mount={file}", "true"]
+        if subprocess.run(trial, check=False).returncode == 0:
+            syscalls.unmount(str(file), detach=True)
+            return cpu
+    raise AssertionError("no CPU makes a mount namespace that can be bound")
+
+
 @contextlib.contextmanager
 def deserted(world: World, holder: str, script: str = "true") -> Iterator[str]:
     """A private copy of the host's mounts whose last process has ended. Gives a path to it."""
+    file = world.root / "namespace"
+    pinned = ["taskset", "-c", cpu_for_binding(file)] if holder == "file" else []
     with contextlib.ExitStack() as held:
-        with running("unshare", "-m", "sh", "-ec", f"{script}; echo; exec cat") as pid:
+        with running(*pinned, "unshare", "-m", "sh", "-ec", f"{script}; echo; exec cat") as pid:
             way = f"/proc/{pid}/ns/mnt"
             if holder == "descriptor":
                 way = f"/proc/{os.getpid()}/fd/{held.enter_context(Path(way).open()).fileno()}"
@@ -48,9 +63,6 @@ def deserted(world: World, holder: str, script: str = "true") -> Iterator[str]:
                 owner = held.enter_context(running(sys.executable, "-ISc", _THREAD, way))
                 way = next(f"{one}/ns/mnt" for one in Path(f"/proc/{owner}/task").iterdir() if one.name != str(owner))
             else:
-                (file := world.root / "namespace").touch()
-                syscalls.bind(str(file), str(file))
-                syscalls.make_private(str(file))
                 syscalls.bind(way, way := str(file))
                 held.callback(syscalls.unmount, way, detach=True)
         yield way
