@@ -118,7 +118,6 @@ function nextRun({ Every: period, At: at }) {
 
 /** @param {Target} target */
 function targetCard(target) {
-  const isOn = !target.ReadOnly && target.Every
   const schedule = target.ReadOnly
     ? 'off, because this cluster only reads the target'
     : `${scheduleInWords(target) || 'off'}, unless a volume has its own schedule`
@@ -128,7 +127,7 @@ function targetCard(target) {
       ['Target', h('span', { class: 'id' }, target.Target)],
       ['Schedule', schedule],
       ['Also kept', target.Thinning],
-      ['Next run', isOn && nextRun(target)],
+      ['Next run', !target.ReadOnly && target.Every && nextRun(target)],
     ]),
   )
 }
@@ -138,8 +137,8 @@ async function above(rows, signal) {
   /** @type {{Name: string}[]} */
   const first = (await attempt(get('namespaces', {}, signal))).value?.slice(0, NAMESPACES) ?? []
   const names = new Set(['default', ...first.map((row) => row.Name), ...rows.map((row) => row.Namespace)])
-  const read = (/** @type {string} */ namespace) => attempt(get('volumes/backups/target', { namespace }, signal))
-  const [causes, found] = await Promise.all([problems(signal), Promise.all([...names].map(read))])
+  const targets = [...names].map((namespace) => attempt(get('volumes/backups/target', { namespace }, signal)))
+  const [causes, ...found] = await Promise.all([problems(signal), ...targets])
   return () => [problemList(causes), found.map(({ value }) => value && targetCard(value))]
 }
 
@@ -157,12 +156,7 @@ export const backups = listing({
     { name: 'Backup', cell: (backup) => [described(backup), h('small', {}, namespaceTag(backup.Namespace))] },
     { name: 'Actions', buttons: true, cell: (backup) => actions(backup, backup.VolumeID) },
   ],
-  empty: [
-    'No backups yet',
-    'An operator sets the target and the schedule with ',
-    h('code', {}, 'volstore volume backup setup'),
-    '.',
-  ],
+  empty: ['No backups yet', 'An operator sets them up with ', h('code', {}, 'volstore volume backup setup'), '.'],
 })
 
 /** @param {string} namespace @param {string} id @param {AbortSignal} signal @returns {Promise<OfVolume>} */

@@ -73,12 +73,12 @@ const item = (volume, copy, title) =>
     { key: `${volume.ExternalID} ${copy.NodeID}` },
     h('div', {}, title, copy.Holds && h('small', { class: 'line' }, 'this host holds the volume')),
     stateOf(copyState(copy)),
-    cureOf(volume, copy) === 'replace' && action('Replace', unlessManagement(), () => replace(volume, copy)),
-    cureOf(volume, copy) === 'use' && action('Use this copy', unlessManagement(), () => use(volume, copy)),
+    // A dead host has one cure, which its problem names.
+    !volume.Copies.some((one) => one.Cause === 'host-down') && [
+      copy.Cure === 'replace' && action('Replace', unlessManagement(), () => replace(volume, copy)),
+      copy.Cure === 'use' && action('Use this copy', unlessManagement(), () => use(volume, copy)),
+    ],
   )
-
-/** A dead host has one cure, which its problem names. @param {Copies} volume @param {Copy} copy */
-const cureOf = (volume, copy) => (volume.Copies.some((one) => one.Cause === 'host-down') ? '' : copy.Cure)
 
 /** @param {Copies} volume @param {string} verb @param {object} body */
 const send = (volume, verb, body) =>

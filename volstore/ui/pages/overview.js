@@ -1,4 +1,4 @@
-/** Is all well? Where services run after a failover, problems, whether the data is safe, figures, changes, servers. */
+/** Is all well? Where services run after a failover, whether the data is safe, problems, figures, changes, servers. */
 
 import { to, volumeAddress } from '../address.js'
 import { attempt, get } from '../api.js'
@@ -64,7 +64,7 @@ async function load(_, signal) {
 function draw({ health, found, plugins, changes, usage, nodes, local, pause, storage, safety, incidents }) {
   const problems = health.value ? byCause(health.value) : []
   const hostVolumes = local.value?.length ?? 0
-  // The figures of safety belong on a phone's first screen, unless a dead host explains why they are bad.
+  // A dead host comes before the figures, which it explains.
   const isHostDown = problems.some((problem) => problem.Kind === 'host-down')
   return [
     safety.value && failedOver(safety.value),
