@@ -88,6 +88,8 @@ async def test_a_restarted_member_takes_no_answer_to_a_question_of_its_earlier_r
         await five.stop(reader)
         await five.start(reader)
         await five.propose(reader, b"again", 60)  # This waits for another leader.
+        if five[reader]._local.engine.leads:  # A leader would ask nobody.
+            await five[reader].transfer_leadership(writer, later(60))
         await until(lambda: reader in paused._local.transport.connected(), what="the old leader sees the new run")
 
         at_reader = Delay(five[reader])
