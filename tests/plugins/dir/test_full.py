@@ -145,9 +145,17 @@ async def test_a_copy_that_outgrows_its_estimate_stops_before_the_storage_is_ful
     with file_system(tmp_path, kind) as point:
         folder = Folder(point)
         slow_cp(monkeypatch, tmp_path / "pid")
-        monkeypatch.setattr(copying, "_FULL", copying._VANISHED)  # Running into the limit would be another error.
+        left, filled_up = [], room.filled_up
+
+        def measure_and_refuse():
+            sh("sync", "--file-system", point)
+            left.append(free(point))
+            return filled_up()
+
+        monkeypatch.setattr(room, "filled_up", measure_and_refuse)
         refusal = await refusal_of(folder.snapshot())
         assert (refusal.code, "was stopped" in refusal.text) == ("RESOURCE_EXHAUSTED", True)
+        assert min(left) > MIB
         assert folder.names() == ["v"]
 
 

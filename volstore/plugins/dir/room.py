@@ -18,6 +18,7 @@ from typing import NamedTuple
 from volstore.common.text import bytes_text
 from volstore.csi.serving import Refusal
 from volstore.linux.filesystem import files as kernel
+from volstore.linux.mounts import mountinfo
 
 _RESERVE = 0.05
 _LARGEST_RESERVE_BYTES, _LARGEST_RESERVE_INODES = 10 * 2**30, 100_000
@@ -38,10 +39,21 @@ def spare(folder: Path) -> Amount:
     """What copies may still take: the free space and inodes less the reserve. The numbers may be negative."""
     found = os.statvfs(folder)
     size = (found.f_blocks - found.f_bfree + found.f_bavail) * found.f_frsize
-    space = found.f_bavail * found.f_frsize - min(int(size * _RESERVE), _LARGEST_RESERVE_BYTES)
+    free = found.f_bavail * found.f_frsize - _uncounted_bytes(folder)
+    space = free - min(int(size * _RESERVE), _LARGEST_RESERVE_BYTES)
     inodes = found.f_favail - min(int(found.f_files * _RESERVE), _LARGEST_RESERVE_INODES)
     # btrfs and SMB have no limit for inodes, and some FUSE file systems state no size. Both report 0.
     return Amount(space if size else 2**63, inodes if found.f_files else 2**63)
+
+
+def _uncounted_bytes(folder: Path) -> int:
+    """btrfs reports the room of newly written data as free for up to 30 s, but its counters in /sys have those data."""
+    mount = mountinfo.read().holding(os.path.realpath(folder))
+    if mount is None or mount.fs_type != "btrfs":
+        return 0
+    devices = Path("/sys/fs/btrfs").glob(f"*/devices/{Path(mount.source).resolve().name}")
+    counters = ("allocation/data/bytes_may_use", "allocation/data/bytes_reserved")
+    return sum(int((device.parents[1] / counter).read_text()) for device in devices for counter in counters)
 
 
 class Room:
