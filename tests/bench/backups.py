@@ -39,9 +39,9 @@ def _seconds(host: Host, script: str) -> float:
     return time.perf_counter() - began
 
 
-def _processor_seconds(host: Host) -> float:
-    """How much all processes of the host have computed. Other work on the machine hardly changes this figure."""
-    return int((host.cgroup / "cpu.stat").read_text().split()[1]) / 1e6
+def _processor_seconds(hosts: list[Host]) -> float:
+    """How much all processes of the hosts have computed. Other work on the machine hardly changes this figure."""
+    return sum(int((host.cgroup / "cpu.stat").read_text().split()[1]) for host in hosts) / 1e6
 
 
 def _most_memory(host: Host) -> float:
@@ -57,18 +57,19 @@ def _most_memory(host: Host) -> float:
     return max(peaks)
 
 
-def _beside(host: Host, case: str, ours: str, by_hand: str, peaks: list[float]) -> Row:
+def _beside(hosts: list[Host], case: str, ours: str, by_hand: str, peaks: list[float]) -> Row:
+    """The commands are typed on the first host. All hosts are measured, because any of them may run a restore."""
     os.sync()  # Neither run may pay for what was written before it.
-    began = _processor_seconds(host)
-    theirs = _seconds(host, by_hand)
+    began = _processor_seconds(hosts)
+    theirs = _seconds(hosts[0], by_hand)
     os.sync()
-    between = _processor_seconds(host)
+    between = _processor_seconds(hosts)
     with ThreadPoolExecutor() as pool:
-        timed = pool.submit(_seconds, host, ours)
+        timed = pool.submit(_seconds, hosts[0], ours)
         while not timed.done():
-            peaks.append(_most_memory(host))
+            peaks.extend(map(_most_memory, hosts))
             time.sleep(0.1)
-    note = f"CPU: {short(_processor_seconds(host) - between)} s and {short(between - began)} s"
+    note = f"CPU: {short(_processor_seconds(hosts) - between)} s and {short(between - began)} s"
     return Row(case, timed.result(), " s", theirs, most=round(1.1 + 5 / theirs, 2), note=note)
 
 
@@ -77,10 +78,10 @@ def _volume(a: Host, b: Host, volume: str, what: str, files: int, size: int) -> 
     fill(Path(f"/proc/{a.pid}/root/srv/{volume}"), files, size)
     restic, peaks = f"{_BY_HAND}-{volume}", []
     ours, by_hand = f"volstore volume backup create {volume}", f"cd /srv/{volume}; {restic} backup .; {restic} check"
-    yield _beside(a, f"the first backup of {what}", ours, f"{restic} init; {by_hand}", peaks)
-    yield _beside(a, "the next backup, with no change", ours, by_hand, peaks)
+    yield _beside([a, b], f"the first backup of {what}", ours, f"{restic} init; {by_hand}", peaks)
+    yield _beside([a, b], "the next backup, with no change", ours, by_hand, peaks)
     by_hand = f"{restic} restore latest --sparse --verify --target /srv/shared/by-hand-{volume}; sync -f /srv/shared"
-    yield _beside(a, "a restore", f"volstore volume create {volume}-2 --from-backup {volume}", by_hand, peaks)
+    yield _beside([a, b], "a restore", f"volstore volume create {volume}-2 --from-backup {volume}", by_hand, peaks)
     yield Row("restic's peak memory in the three rows above", max(peaks), " MiB", most=256)
 
     a.sh(f"volstore unmount {volume}")
