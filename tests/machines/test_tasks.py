@@ -222,7 +222,7 @@ def test_the_service_is_retired_and_its_volume_can_come_back(three):
 
 
 def test_a_host_that_is_removed_no_longer_resets_itself(three):
-    assert three.type("c", SETTINGS).split() == ["10", "errors=panic", "2min"]
+    assert three.type("c", SETTINGS).split() == ["10", "errors=panic", "0"]
     three.type("c", "volstore setup remove --yes")
     assert three.type("c", SETTINGS).split() == ["0", "errors=continue", "0"]
     assert three.type("c", "find /etc/systemd -name 'volstore-reset*'") == ""
