@@ -33,7 +33,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: backup
-              image: volstore:0.7.0
+              image: volstore:0.7.1
               command: [/bin/sh, -ec]
               args:
                 - |

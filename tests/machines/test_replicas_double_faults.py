@@ -3,7 +3,7 @@
 import pytest
 
 from tests.machines.lab import at_once
-from tests.machines.replicas import VOLUME
+from tests.machines.replicas import LVM, VOLUME
 
 
 @pytest.mark.parametrize("loss", ["disk", "power"])
@@ -31,6 +31,30 @@ def test_a_copy_that_fails_while_it_catches_up_gets_its_last_blocks_again(replic
     replicas.destroy(volume)
     assert written in found, "a current copy lacks synced writes"
     replicas.compare_copies()
+
+
+def test_a_pool_starts_by_itself_after_a_power_cut_has_leaked_a_block(replicas):
+    """A thin pool takes a block, zeroes it, and only then gives it to a volume. Here the zeroing waits for the cut."""
+    _, standby = replicas.with_holder("b")
+    group = standby.pool.group
+    pool = f"{group}-volstore--pool"
+
+    def taken():
+        return int(replicas.on(standby, f"dmsetup status {pool}-tpool").split()[5].split("/")[0])  # This also commits.
+
+    replicas.on(standby, f"lvcreate {LVM} -V 4M -n leaky {group}/volstore-pool; sync")
+    replicas.link_between(up=False)  # Otherwise the ledger would take blocks too.
+    _, length, _, disk, offset = replicas.on(standby, f"dmsetup table {pool}_tdata").split()
+    reads, writes, flushes = (f"{disk} {offset} {milliseconds}" for milliseconds in (0, 3_600_000, 0))
+    delaying = f"dmsetup load {pool}_tdata --table '0 {length} delay {reads} {writes} {flushes}'"
+    replicas.on(standby, f"{delaying}; dmsetup resume --noudevsync --nolockfs {pool}_tdata")
+    before = taken()
+    replicas.on(standby, f"dd if=/dev/urandom of=/dev/{group}/leaky bs=4k seek=512 count=1 oflag=direct &>/dev/null &")
+    replicas.until(lambda: taken() > before, "the pool has taken a block")
+    standby.power_cut()
+    replicas.heal()
+    replicas.compare_copies()
+    replicas.on(standby, f"lvremove {LVM} -y {group}/leaky")
 
 
 def test_both_disks_fail_under_the_writer_and_return(replicas):

@@ -45,6 +45,9 @@ _SETTINGS = (
     # Each change leaves a copy of the metadata in /etc/lvm/archive, and by default all copies of 30 days are kept.
     "backup/retain_days=0",
     "backup/retain_min=30",
+    # A power cut can leave a block of a thin pool taken but unused. With the second option, thin_check frees such a
+    # block. Debian's LVM leaves that option out, so on Debian 13 the pool wouldn't start without a manual repair.
+    'global/thin_check_options=["-q","--clear-needs-check-flag"]',
 )
 
 
