@@ -32,7 +32,8 @@ def test_a_file_is_made_for_its_owner_alone_and_rotated_with_the_old_keys_kept(c
     created = cli("keys", "create", "keys")
     assert re.fullmatch(r"keys  key [0-9a-f]{8}: keep it secret, and a copy of it safe\n", created.stdout)
     first = read_keys(Path("keys"))
-    assert cli("keys", "rotate", "keys").code == 0
+    rotated = cli("keys", "rotate", "keys")
+    assert (rotated.code, "Keep a copy of the changed file" in rotated.stderr) == (0, True)
     second = read_keys(Path("keys"))
     assert second[1:] == first
     assert len(set(second)) == 2

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from volstore.cli_common.arguments import Group, output_options, polled
-from volstore.cli_common.output import Failed, Form, echo
+from volstore.cli_common.output import Failed, Form, complain, echo
 from volstore.cli_common.paging import Paging, choice_options
 
 
@@ -54,6 +54,7 @@ def rotate(file: Path) -> None:
     except encryption_keys.KeysError as error:
         raise Failed(str(error)) from None
     echo(f"{file}  key {name} encrypts once the server is reloaded (SIGHUP); the old ones still decrypt")
+    complain("Keep a copy of the changed file safe, because an earlier copy lacks the new key")
 
 
 @keys.command(name="list", examples=["volstore keys list /etc/volstore/data.keys"])
