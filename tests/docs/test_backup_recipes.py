@@ -57,6 +57,7 @@ def follow(script, tmp_path):
 
 def test_a_copy_with_a_new_password_restores_in_a_rehearsal_that_writes_nothing(tmp_path):
     program("restic")
+    first_three_lines = "\n".join(recipe("Change the password").splitlines()[:3])
     script = f"""{CLUSTERS}
         TARGET=$PWD/target SITE=$PWD/site
         mkdir "$TARGET"; echo old > password.txt; echo new > new-password.txt
@@ -65,6 +66,8 @@ def test_a_copy_with_a_new_password_restores_in_a_rehearsal_that_writes_nothing(
         within db1 'echo rows > table'
         volstore volume backup setup "$TARGET" --new --password-file password.txt --at $LATER
         volstore volume backup create db1
+        {recipe("Keep a copy at a second site")}
+        {first_three_lines.replace("$TARGET", "$SITE")}
         {recipe("Change the password")}
         grep -x new password.txt
         {recipe("Keep a copy at a second site")}
