@@ -65,3 +65,12 @@ async def test_lvm_skips_replicated_disks_by_all_their_paths_and_keeps_the_hosts
     (tmp_path / 'disk/by-label/a"b').symlink_to("../../drbd7800")
     ours = f'"r%^({tmp_path}/disk/by-label/a.b|{tmp_path}/drbd7800)$%"'
     assert (await programs.lvm("vgs")).endswith(f" devices/global_filter=[{ours}{kept}]")
+
+
+@pytest.mark.parametrize(("version", "accepts"), [("0.9.0", False), ("1.1.0", True), ("thin_check 1.3.0", True)])
+async def test_only_a_thin_check_that_finds_lost_mappings_may_accept_leaks(tmp_path, monkeypatch, version, accepts):
+    for name, script in {"thin_check": f"echo {version}", "lvm": 'echo "$@"'}.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert ("--ignore-non-fatal-errors" in await programs.lvm("lvchange")) == accepts

@@ -12,6 +12,7 @@ import re
 import shutil
 import subprocess
 from collections.abc import Container, Sequence
+from functools import cache
 from pathlib import Path
 
 from volstore.csi.serving import Refusal
@@ -45,9 +46,6 @@ _SETTINGS = (
     # Each change leaves a copy of the metadata in /etc/lvm/archive, and by default all copies of 30 days are kept.
     "backup/retain_days=0",
     "backup/retain_min=30",
-    # A power cut can leave a block of a thin pool taken but unused. With the second option, thin_check frees such a
-    # block. Debian's LVM leaves that option out, so on Debian 13 the pool wouldn't start without a manual repair.
-    'global/thin_check_options=["-q","--clear-needs-check-flag"]',
 )
 
 
@@ -57,9 +55,13 @@ class ProgramFailed(Refusal):
         self.exit_code = exit_code
 
 
+def _which(name: str) -> str | None:
+    return shutil.which(name, path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin")
+
+
 def find(name: str) -> str:
     """The program's path. Raises Refusal."""
-    path = shutil.which(name, path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin")
+    path = _which(name)
     if path is None:
         raise Refusal("FAILED_PRECONDITION", f"the program {name} is missing: install the package {PACKAGES[name]}")
     return path
@@ -112,8 +114,27 @@ async def _exit_code(command: list[str], lock: int | None, output: int, errors: 
 async def lvm(command: str, *arguments: str, lock: int | None = None, disks: Sequence[str] = ()) -> str:
     """Run an LVM command. It reads only `disks`, or all disks of this host if none are given."""
     only = [f"--devices={','.join(disks)}"] if disks else []
-    settings = [*_SETTINGS, *([] if disks else await _without_replicated_disks())]
+    settings = [*_SETTINGS, *_accepting_leaks(), *([] if disks else await _without_replicated_disks())]
     return await run("lvm", command, "--config", " ".join(settings), *only, *arguments, lock=lock)
+
+
+def _accepting_leaks() -> list[str]:
+    """The setting with which a thin pool starts although a power cut has left a block taken but unused.
+
+    Since version 1.0, thin_check fails on such a leak. With this setting, it accepts leaks and tree nodes with few
+    entries, but still fails on lost mappings. Older versions accept a leaked data block anyway, and must not get the
+    setting, because leaked metadata blocks are their only sign of lost mappings.
+    """
+    path = _which("thin_check")  # A host with only shared groups may lack it.
+    return ['global/thin_check_options=["-q","--ignore-non-fatal-errors"]'] if path and _major_version(path) else []
+
+
+@cache
+def _major_version(program: str) -> int:
+    """0 if the program doesn't name its version."""
+    said = subprocess.run([program, "-V"], capture_output=True, text=True, check=False).stdout
+    version = re.search(r"(\d+)\.\d", said)
+    return int(version[1]) if version else 0
 
 
 async def _without_replicated_disks() -> list[str]:

@@ -65,9 +65,10 @@ def pool_fault(group: Group) -> str:
             f"the thin pool {path} is full, so writes to its volumes fail: {_growing(group, '--size')}, or {_FREEING}"
         )
     return (
-        f"the thin pool {path} has the state {health}, so writes to its volumes fail: unmount them, stop "
-        f"volstore-lvm@{group.name}, run `lvchange -an {path}` and `lvconvert --yes --repair {path}`, and if its "
-        f"metadata is full, {_growing(group, '--poolmetadatasize')}"
+        f"the thin pool {path} has the state {health}, so writes to its volumes fail: unmount them, and run "
+        f"`systemctl stop volstore-lvm@{group.name}`, `lvchange -an {path}`, `lvconvert --yes --repair {path}` and "
+        f"`systemctl start volstore-lvm@{group.name}`. If its metadata is full, also "
+        f"{_growing(group, '--poolmetadatasize')}"
     )
 
 

@@ -81,7 +81,11 @@ class Storage:
             group = await self._read()
             if group.volumes[POOL].health == "partial":
                 group.check_whole()
-            await devices.activate(group, POOL, lock)
+            try:
+                await devices.activate(group, POOL, lock)  # LVM runs thin_check first.
+            except Refusal as refusal:
+                repair = f"if its disk works, run `lvconvert --yes --repair {group.path(POOL)}`"
+                raise Refusal(refusal.code, f"the thin pool doesn't start ({refusal.text}): {repair}") from None
 
     async def latest(self) -> Group:
         """The group as it was last read. It serves for what never changes, such as the group's identity."""
