@@ -97,6 +97,20 @@ def damaging(device):
     return f"printf 'write /etc/debian_version loose\\nunlink loose\\nssv state 2\\n' | debugfs -D -w -f - {device}"
 
 
+def flag_pool(guest, group):
+    """Fails one commit of the group's thin pool, so that the kernel flags the pool with needs_check."""
+    pool = f"{group}-volstore--pool"
+    _, length, _, device, sector = guest.sh(f"dmsetup table {pool}_tmeta").split()
+
+    def load(target):
+        loading = f"dmsetup load {pool}_tmeta --table '0 {length} {target}'"
+        guest.sh(f"{loading}; dmsetup resume --noudevsync --nolockfs {pool}_tmeta")
+
+    load(f"flakey {device} {sector} 0 1 1 error_writes")
+    assert "needs_check" in guest.sh(f"dmsetup message {pool}-tpool 0 create_thin 1000; dmsetup status {pool}-tpool")
+    load(f"linear {device} {sector}")
+
+
 def repair_in(printed):
     """The command that a failed mount has printed, with a yes to each of e2fsck's questions."""
     return re.search(r"needs a repair: .*?`(.*?)`", printed)[1].replace("e2fsck -f", "e2fsck -fy")

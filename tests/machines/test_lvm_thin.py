@@ -70,7 +70,13 @@ def test_the_plugin_activates_its_pool_after_a_boot(cluster, host):
     cluster.sh("volstore volume delete t-boot; volstore volume bin empty --yes t-boot")
 
 
+@pytest.mark.skipif("LAB_DRIVERS" not in os.environ, reason="there is no csi-sanity: name its folder in LAB_DRIVERS")
+def test_the_plugin_of_a_thin_pool_passes_csi_sanity(host):
+    lvm.check_sanity(host, "own")
+
+
 def test_a_flagged_or_damaged_pool_takes_no_writes_until_the_printed_commands_have_repaired_it(cluster, host):
+    """This comes last, because it ends with a damage that loses data."""
     pool, stopping = "own-volstore--pool", "systemctl stop volstore-lvm@own; vgchange -an own"
     cluster.sh("volstore volume create t-check --class lvm-own --size 16MiB")
     host.sh("volstore mount t-check /srv/check; echo first >/srv/check/f; volstore unmount t-check")
@@ -85,35 +91,33 @@ def test_a_flagged_or_damaged_pool_takes_no_writes_until_the_printed_commands_ha
             *cluster.sh("volstore plugin status --verbose lvm-own").split("\n"),
         ]
 
-    def follow_health(cause):
+    def printed_repair(cause):
         host.sh("systemctl start volstore-lvm@own")
         fault = until(lambda: next((text for text in faults() if cause in text), None), cause)
         assert not is_writable()
-        host.sh("; ".join(command for command in re.findall("`(.*?)`", fault) if "SIZE" not in command))
+        return "; ".join(command for command in re.findall("`(.*?)`", fault) if "SIZE" not in command)
+
+    def erase_block_named_at(byte):
+        superblock = int(host.sh(f"dmsetup table {pool}_tmeta").split()[-1]) // 8
+        reading = f"dd if={lvm.DISK}1 bs=4k skip={superblock} count=1 iflag=direct status=none"
+        block = superblock + int(host.sh(f"{stopping} >/dev/null; {reading} | od -An -tu8 -j{byte} -N8").split()[-1])
+        host.sh(f"dd if=/dev/zero of={lvm.DISK}1 bs=4k seek={block} count=1 oflag=direct")
+
+    def follow_health(cause):
+        host.sh(printed_repair(cause))
         until(lambda: is_writable() and not lvm.problems(cluster, "storage-fault"), "the pool works again")
         until(lambda: lvm.is_healthy(cluster, host, "own"), "the plugin is healthy")
         assert host.sh("volstore mount t-check /srv/check >/dev/null 2>&1; cat /srv/check/f") == "first\n"
-        host.sh("volstore unmount t-check; lvremove -y own/volstore-pool_meta0")  # The repair keeps the old metadata.
+        host.sh("volstore unmount t-check")
 
-    # The kernel flags a pool with needs_check if it can't commit a change.
-    _, length, _, device, sector = host.sh(f"dmsetup table {pool}_tmeta").split()
-    loading = (
-        f"dmsetup load {pool}_tmeta --table '0 {length} {{}}'; dmsetup resume --noudevsync --nolockfs {pool}_tmeta"
-    )
-    host.sh(loading.format(f"flakey {device} {sector} 0 1 1 error_writes"))
-    assert "needs_check" in host.sh(f"dmsetup message {pool}-tpool 0 create_thin 1000; dmsetup status {pool}-tpool")
-    host.sh(f"{loading.format(f'linear {device} {sector}')}; {stopping}")
+    lvm.flag_pool(host, "own")
+    host.sh(stopping)
     follow_health("metadata_read_only")
 
-    # Byte 80 of the superblock names the block that leads to the counts of the pool's data blocks.
-    superblock = int(host.sh(f"dmsetup table {pool}_tmeta").split()[-1]) // 8
-    reading = f"dd if={lvm.DISK}1 bs=4k skip={superblock} count=1 iflag=direct status=none"
-    counts = superblock + int(host.sh(f"{stopping} >/dev/null; {reading} | od -An -tu8 -j80 -N8").split()[-1])
-    host.sh(f"dd if=/dev/zero of={lvm.DISK}1 bs=4k seek={counts} count=1 oflag=direct")
+    erase_block_named_at(80)  # The superblock names the counts of the data blocks there, which a repair can rebuild.
     follow_health("Check of pool own/volstore-pool failed")
-    cluster.sh("volstore volume delete t-check; volstore volume bin empty --yes t-check")
 
-
-@pytest.mark.skipif("LAB_DRIVERS" not in os.environ, reason="there is no csi-sanity: name its folder in LAB_DRIVERS")
-def test_the_plugin_of_a_thin_pool_passes_csi_sanity(host):
-    lvm.check_sanity(host, "own")
+    erase_block_named_at(328)  # That is the list of the pool's volumes.
+    assert host.run(printed_repair("Check of pool own/volstore-pool failed")).returncode != 0
+    assert (is_writable(), host.run("systemctl is-active volstore-lvm@own").stdout.strip()) == (False, "inactive")
+    assert "volstore-pool_meta0" in lvm.logical_volumes(host, "own")

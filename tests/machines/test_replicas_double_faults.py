@@ -1,7 +1,10 @@
 """A replicated volume on real DRBD, with a second fault before the first is over."""
 
+import re
+
 import pytest
 
+from tests.machines import lvm
 from tests.machines.lab import at_once
 from tests.machines.replicas import LVM, VOLUME
 
@@ -55,6 +58,21 @@ def test_a_pool_starts_by_itself_after_a_power_cut_has_leaked_a_block(replicas):
     replicas.heal()
     replicas.compare_copies()
     replicas.on(standby, f"lvremove {LVM} -y {group}/leaky")
+
+
+def test_a_flagged_pool_stays_stopped_until_the_printed_commands_have_repaired_it(replicas):
+    _, standby = replicas.with_holder("b")
+    group = standby.pool.group
+    replicas.on(standby, "systemctl stop volstore-replicated")  # The plugin would stop the pool too early.
+    lvm.flag_pool(standby, group)
+    replicas.on(standby, "systemctl start volstore-replicated")
+
+    def faults():
+        return [text for text in lvm.problems(replicas.cluster, "storage-fault") if "as soon as it has started" in text]
+
+    (fault,) = replicas.until(faults, "health prints the repair")
+    replicas.on(standby, "; ".join(re.findall("`(.*?)`", fault)))
+    replicas.compare_copies()
 
 
 def test_both_disks_fail_under_the_writer_and_return(replicas):

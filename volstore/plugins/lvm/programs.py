@@ -122,8 +122,8 @@ def _accepting_leaks() -> list[str]:
     """The setting with which a thin pool starts although a power cut has left a block taken but unused.
 
     Since version 1.0, thin_check fails on such a leak. With this setting, it accepts leaks and tree nodes with few
-    entries, but still fails on lost mappings. Older versions accept a leaked data block anyway, and must not get the
-    setting, because leaked metadata blocks are their only sign of lost mappings.
+    entries, but still compares the mappings with their counts. Older versions accept a leaked data block anyway, and
+    must not get the setting, because leaked metadata blocks are their only sign of lost mappings.
     """
     path = _which("thin_check")  # A host with only shared groups may lack it.
     return ['global/thin_check_options=["-q","--ignore-non-fatal-errors"]'] if path and _major_version(path) else []

@@ -24,6 +24,7 @@ from volstore.plugins.lvm.group import POOL, Group
 from volstore.plugins.lvm.group_lock import group_lock
 from volstore.plugins.lvm.locks import Locks
 from volstore.plugins.lvm.reading import Reader
+from volstore.plugins.lvm.space import pool_repair
 
 PROBE_SECONDS = 4.0
 """The node agent waits five seconds for a probe."""
@@ -84,7 +85,7 @@ class Storage:
             try:
                 await devices.activate(group, POOL, lock)  # LVM runs thin_check first.
             except Refusal as refusal:
-                repair = f"if its disk works, run `lvconvert --yes --repair {group.path(POOL)}`"
+                repair = f"if its disk works, {pool_repair(group, f'volstore-lvm@{self.name}')}"
                 raise Refusal(refusal.code, f"the thin pool doesn't start ({refusal.text}): {repair}") from None
 
     async def latest(self) -> Group:

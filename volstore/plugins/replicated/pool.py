@@ -19,6 +19,7 @@ from volstore.plugins.lvm import declaration, devices
 from volstore.plugins.lvm.group import POOL, Group
 from volstore.plugins.lvm.locks import Locks
 from volstore.plugins.lvm.reading import Reader
+from volstore.plugins.lvm.space import pool_repair
 from volstore.plugins.lvm.storage import in_words
 from volstore.plugins.replicated import mappings, pool_file
 from volstore.plugins.replicated.changes import CopyChanges
@@ -128,7 +129,7 @@ class Pool:
         group = await self._find(lock)
         if self._status is not None and not self._status.is_broken:
             return group
-        repair = f"if its disk works, run `lvconvert --yes --repair {group.path(POOL)}`"
+        repair = f"if its disk works, {pool_repair(group, 'volstore-replicated')}"
         try:
             if self._status is not None:
                 await mappings.take_down(name, lock, force=True)
