@@ -34,6 +34,7 @@ RELEASES = (
     Release("0.5.0", "3325e9e6", 12),
     Release("0.6.0", "92799699", 13),
     Release("0.7.0", "340bdfb5", 14),
+    Release("0.7.1", "8597ea1c", 14),
 )
 """All releases, oldest first. A release may have the same feature level as its predecessor."""
 VERSION = tomllib.loads((HERE / "pyproject.toml").read_text())["project"]["version"]
