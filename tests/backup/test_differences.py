@@ -11,7 +11,7 @@ from volstore.backup.differences import Difference, differences
 from volstore.core.acl.rows import BindingRule
 from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds
-from volstore.core.legacy.fall_backs import RegisterVolumesV2
+from volstore.core.legacy.commands import RegisterVolumesV2
 from volstore.core.nodes.commands import PutNodePool
 from volstore.core.nodes.rows import NodePool
 

@@ -25,7 +25,7 @@ from tests.core.machine import volume
 from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
 from volstore.api.routes import api_server
-from volstore.core.legacy.fall_backs import RegisterVolumesV2
+from volstore.core.legacy.commands import RegisterVolumesV2
 from volstore.http.server.settings import HttpSettings
 from volstore.server.sample import sample_nodes
 

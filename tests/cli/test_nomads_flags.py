@@ -12,7 +12,7 @@ from tests.cli.conftest import Cli, Registries, write
 from tests.core.machine import controller, node, put_node, volume
 from tests.http.conftest import stub
 from tests.http.registry import InProcessRegistry
-from volstore.core.legacy.fall_backs import RegisterVolumesV2
+from volstore.core.legacy.commands import RegisterVolumesV2
 
 
 @pytest.fixture

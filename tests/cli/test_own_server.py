@@ -16,7 +16,7 @@ from tests.core.machine import volume
 from tests.http.registry import InProcessRegistry
 from volstore.api import history as endpoint
 from volstore.cli import history
-from volstore.core.legacy.fall_backs import RegisterVolumesV2
+from volstore.core.legacy.commands import RegisterVolumesV2
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.server.sample import try_next
 

@@ -13,7 +13,7 @@ from volstore.core.attachments.commands import ReportAttachments
 from volstore.core.attachments.rows import TargetState, VolumeState
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.rows import WRITE
-from volstore.core.legacy.fall_backs import ClaimVolumeV3, RegisterVolumesV2
+from volstore.core.legacy.commands import ClaimVolumeV3, RegisterVolumesV2
 from volstore.core.nodes.commands import SetNodeStatus
 
 

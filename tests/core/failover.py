@@ -14,7 +14,7 @@ from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import WRITE
 from volstore.core.failover.commands import BeginFence, ReportFence, SetFailover
 from volstore.core.failover.problems import of_failover
-from volstore.core.legacy.fall_backs import PutFenceDevice
+from volstore.core.legacy.commands import PutFenceDevice
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.standbys.commands import JoinQueue
 from volstore.protocol.fence_devices import ATTRIBUTE

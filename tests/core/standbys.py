@@ -11,7 +11,7 @@ from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import WRITE
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover.commands import SetFailover
-from volstore.core.legacy.fall_backs import PutFenceDevice
+from volstore.core.legacy.commands import PutFenceDevice
 from volstore.core.standbys.commands import JoinQueue
 from volstore.core.standbys.inventories import ReportInventory
 from volstore.core.standbys.problems import of_service

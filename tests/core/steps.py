@@ -25,17 +25,15 @@ from volstore.core.host_volumes.commands import DeleteHostVolume, PutHostVolume,
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.legacy.commands import (
     ClaimVolumeV1,
+    ClaimVolumeV2,
+    ClaimVolumeV3,
     PutAllocationsV1,
     PutAllocationsV2,
     PutNode,
     RegisterVolumesV1,
-    ReportNodeV1,
-)
-from volstore.core.legacy.fall_backs import (
-    ClaimVolumeV2,
-    ClaimVolumeV3,
     RegisterVolumesV2,
     RegisterVolumesV3,
+    ReportNodeV1,
     UpdateDrainV1,
 )
 from volstore.core.namespaces.rows import Namespace

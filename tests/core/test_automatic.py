@@ -19,7 +19,7 @@ from volstore.core.failover.commands import SetFailover
 from volstore.core.failover.fencing import is_spared
 from volstore.core.failover.host_commands import ReportAgent
 from volstore.core.failover.rules import is_automatic
-from volstore.core.legacy.fall_backs import PutFenceDevice
+from volstore.core.legacy.commands import PutFenceDevice
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.refused.commands import ReportRefusedUses
 from volstore.core.refused.rows import RefusedUse

@@ -16,8 +16,7 @@ from volstore.core.classes.commands import PutGuardedClass
 from volstore.core.commands import DECLARATIONS, management_only
 from volstore.core.facts.commands import RegisterWithFacts, SetFacts
 from volstore.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, RestoreVolume, RevertToKept, RevertVolume
-from volstore.core.legacy.commands import PutNode
-from volstore.core.legacy.fall_backs import DeleteVolumeV1
+from volstore.core.legacy.commands import DeleteVolumeV1, PutNode
 from volstore.core.lifecycle.actions.first_use import CreateAtFirstUse
 from volstore.core.lifecycle.commands import (
     CreateVolumes,

@@ -32,7 +32,7 @@ from volstore.core.failover.commands import (
 from volstore.core.failover.rules import is_automatic
 from volstore.core.history.changes import undone
 from volstore.core.history.reading import changes_of
-from volstore.core.legacy.fall_backs import PutFenceDevice, RestoreBackupV2
+from volstore.core.legacy.commands import PutFenceDevice, RestoreBackupV2
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.standbys.commands import JoinQueue
 from volstore.core.volumes.commands import DeregisterVolume

@@ -28,7 +28,7 @@ from volstore.core.failover.device_commands import SetFenceDevice
 from volstore.core.failover.host_commands import AwaitBoot, ReportAgent, RequestPowerOff
 from volstore.core.failover.rows import BROKEN, DUE, SHUT_DOWN, STOPPED, Switch, grouped
 from volstore.core.failover.rules import can_execute, too_many_silent
-from volstore.core.legacy.fall_backs import PutFenceDevice, RestoreBackupV2
+from volstore.core.legacy.commands import PutFenceDevice, RestoreBackupV2
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.store.levels import LEVEL
 from volstore.protocol.fence_devices import OFF_SECONDS, STATUS_SECONDS

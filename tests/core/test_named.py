@@ -13,7 +13,7 @@ from volstore.core.claims.commands import ClaimKey, DetachVolume, SweepClaims, S
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
 from volstore.core.commands import named_in
 from volstore.core.history.commands import BoundHistory
-from volstore.core.legacy.fall_backs import ClaimVolumeV3, RegisterVolumesV2
+from volstore.core.legacy.commands import ClaimVolumeV3, RegisterVolumesV2
 from volstore.core.notify.commands import SetReceivers
 from volstore.core.schedules.commands import RunSchedules
 from volstore.core.volume_backups.commands import RunBackups

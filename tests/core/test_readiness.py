@@ -12,7 +12,7 @@ from volstore.core.claims.rows import READ
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover import devices
 from volstore.core.failover.rows import DeviceCheck, grouped
-from volstore.core.legacy.fall_backs import PutFenceDevice
+from volstore.core.legacy.commands import PutFenceDevice
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.standbys import queue
 from volstore.core.store.levels import LEVEL

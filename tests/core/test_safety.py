@@ -11,7 +11,7 @@ from tests.core.standbys import KEY
 from tests.core.volume_backups.saving_fleet import SavingFleet
 from volstore.core.facts.commands import SetFacts
 from volstore.core.failover.commands import PauseFailover, SetFailover
-from volstore.core.legacy.fall_backs import PutFenceDevice
+from volstore.core.legacy.commands import PutFenceDevice
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.safety import has_recent_backup, has_two_copies, why_no_failover
 from volstore.core.standbys.commands import JoinQueue

@@ -8,7 +8,7 @@ from tests.core.attachments.helpers import end, fleet, managed, report, take
 from tests.core.machine import allocation
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.rows import WRITE
-from volstore.core.legacy.fall_backs import ClaimVolumeV3
+from volstore.core.legacy.commands import ClaimVolumeV3
 from volstore.core.wording import for_people
 
 

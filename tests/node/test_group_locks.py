@@ -24,7 +24,7 @@ from volstore.core.attachments.commands import FenceNode
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery, RestoreBackup
 from volstore.core.group_locks import granting
 from volstore.core.group_locks.commands import DrawTicket, ReturnTicket
-from volstore.core.legacy.fall_backs import RestoreBackupV2
+from volstore.core.legacy.commands import RestoreBackupV2
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.node import group_locks
 from volstore.node.frontends.claiming import RequestFailed

@@ -67,7 +67,6 @@ Declaration(
     quota=None,
     names=lambda command: [command.name],
     fresh_time=None,
-    fall_back=None,
 )
 
 

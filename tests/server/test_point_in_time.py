@@ -11,7 +11,7 @@ from tests.core.machine import SECOND, Machine, machine_with_plugin, volume
 from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
-from volstore.core.legacy.fall_backs import RegisterVolumesV2
+from volstore.core.legacy.commands import RegisterVolumesV2
 from volstore.server.point_in_time import _Reached, _Until
 
 

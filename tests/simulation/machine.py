@@ -23,16 +23,18 @@ from volstore.core.claims.commands import ClaimVolume, DetachVolume, ReleaseClai
 from volstore.core.codec import Stamped, encode
 from volstore.core.legacy.commands import (
     ClaimVolumeV1,
+    ClaimVolumeV3,
     DrainNode,
     FenceNodeV1,
+    FenceNodeV2,
     PutAllocationsV1,
     PutManagedNode,
     PutNode,
     RegisterVolumesV1,
     ReportAttachmentsV1,
     ReportOutcomeV1,
+    ReportOutcomeV4,
 )
-from volstore.core.legacy.fall_backs import ClaimVolumeV3, FenceNodeV2, ReportOutcomeV4
 from volstore.core.nodes.commands import DeleteNode, ReportNode, SetNodeStatus, UpdateDrain
 from volstore.core.nodes.rows import Drain, reported
 from volstore.core.store.outcomes import Idempotency, decode_outcome

@@ -106,8 +106,7 @@ def trial_route(try_out: TryOut) -> http.Route:
 
     async def reply(call: http.Call) -> http.Reply:
         given, registry = _read(call, _TEST), call.service.registry
-        # During an upgrade this refuses, so that no test promises messages that can't be sent yet.
-        await registry.known_to_all(SetReceivers(), asyncio.get_running_loop().time() + 5.0)
+        await call.barrier()
         cluster, stored = registry.cluster(), registry.state.notifications.in_use
         urls = given or {"url": stored.url, "alive_url": stored.alive_url}
 

@@ -34,7 +34,6 @@ import volstore.core.joining.storage_class
 import volstore.core.kept.commands
 import volstore.core.kept.making_room
 import volstore.core.legacy.commands
-import volstore.core.legacy.fall_backs
 import volstore.core.lifecycle.actions.first_use
 import volstore.core.lifecycle.commands
 import volstore.core.lifecycle.queue.jobs

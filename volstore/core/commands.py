@@ -30,7 +30,7 @@ C = TypeVar("C", bound=Command)
 class Declaration(Generic[C]):
     """All facts about one kind of command. Creating a declaration enters it in DECLARATIONS.
 
-    Most commands need none of the last four fields. If callers without a management token may send a command that has
+    Most commands need none of the last three fields. If callers without a management token may send a command that has
     no `quota`, tests/core/test_quotas.py fails until it says why that command can't fill the servers' memory.
     """
 
@@ -57,11 +57,6 @@ class Declaration(Generic[C]):
     fresh_time: Callable[[C, int], bool] | None = None
     """Says whether log time must be advanced before the command, given that it lags by so many nanoseconds. A period
     that the command begins, such as a lease, would otherwise count from the past (store/logtime.py)."""
-    fall_back: Callable[[C], Command | None] | None = None
-    """Returns the command to propose instead while a member is at an earlier level. That command must do what the
-    earlier release did, and drop no safeguard that the caller asked for. If there is no such function, or it returns
-    None, the request is refused until all members are upgraded. If nothing else proposes the older command,
-    legacy/fall_backs.py declares it and sets this field."""
 
     def __post_init__(self) -> None:
         if DECLARATIONS.setdefault(self.kind, self) is not self:
@@ -105,20 +100,10 @@ def named_in(command: Command) -> Iterator[str]:
     return filter(None, DECLARATIONS[type(command)].names(command))
 
 
-def fall_back_of(command: Command) -> Command | None:
-    fall_back = DECLARATIONS[type(command)].fall_back
-    return None if fall_back is None else fall_back(command)
-
-
-def known_form(command: Command, state: State, members: Collection[KnownMember]) -> Command:
-    """Return the command itself, or its fall-back if a member lacks the command's level. Raises NotKnownToAll if there
-    is no fall-back.
+def check_known(command: Command, state: State, members: Collection[KnownMember]) -> None:
+    """Raise NotKnownToAll if a member lacks the command's level.
 
     Once the log holds any command of a level, every member is known to have that level.
     """
-    while (level := level_of(command)) > state.level and (why := lacking(level, members)):
-        older = fall_back_of(command)
-        if older is None:
-            raise NotKnownToAll(why)
-        command = older
-    return command
+    if (level := level_of(command)) > state.level and (why := lacking(level, members)):
+        raise NotKnownToAll(why)

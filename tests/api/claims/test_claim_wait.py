@@ -14,7 +14,7 @@ from tests.http.guarded import MANAGEMENT, client, waiting, with_token
 from volstore.api.claims import endpoints as claims
 from volstore.core.attachments import tables
 from volstore.core.backups.commands import BeginRestore, RestorePiece
-from volstore.core.legacy.fall_backs import RestoreBackupV1
+from volstore.core.legacy.commands import RestoreBackupV1
 from volstore.core.state import State
 
 __all__ = ["fleet"]

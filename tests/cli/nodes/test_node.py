@@ -17,7 +17,7 @@ from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
 from volstore.core.claims.allocation_commands import PutAllocations
 from volstore.core.claims.rows import WRITE
-from volstore.core.legacy.fall_backs import UpdateDrainV1
+from volstore.core.legacy.commands import UpdateDrainV1
 from volstore.core.nodes.commands import ReportNode, SetNodeStatus
 from volstore.core.nodes.rows import reported
 

@@ -19,7 +19,7 @@ from volstore.cli.nomad.copy import Copy, Nomad
 from volstore.client import Connection, HttpError, SyncClient
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.rows import WRITE, Allocation
-from volstore.core.legacy.fall_backs import ClaimVolumeV3
+from volstore.core.legacy.commands import ClaimVolumeV3
 from volstore.core.nodes.commands import DeleteNode, SetEligibility, SetNodeStatus
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.server.sample import node_id

@@ -37,7 +37,7 @@ from volstore.cli import backups
 from volstore.cli.operator.health import risk_of_restarting
 from volstore.cli.volumes import overview
 from volstore.client import SyncClient
-from volstore.core.legacy.fall_backs import RegisterVolumesV2
+from volstore.core.legacy.commands import RegisterVolumesV2
 from volstore.core.nodes.commands import DeleteNode
 from volstore.http.server.settings import HttpSettings
 from volstore.server.sample import sample_nodes

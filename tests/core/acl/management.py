@@ -26,15 +26,13 @@ from volstore.core.legacy.commands import (
     AdoptRestore,
     DrainNode,
     FenceNodeV1,
+    FenceNodeV2,
     NoteRecoveryV1,
     PutAclTokenV1,
+    PutFenceDevice,
     PutNamespaceV1,
     ReplaceRegistry,
     ReplaceState,
-)
-from volstore.core.legacy.fall_backs import (
-    FenceNodeV2,
-    PutFenceDevice,
     RestoreBackupV1,
     RestoreBackupV2,
     RestoreForeignBackup,

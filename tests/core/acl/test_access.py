@@ -42,8 +42,6 @@ from volstore.core.legacy.commands import (
     PutAllocationsV1,
     PutNamespaceV1,
     RegisterVolumesV1,
-)
-from volstore.core.legacy.fall_backs import (
     RegisterVolumesV2,
     RegisterVolumesV3,
 )

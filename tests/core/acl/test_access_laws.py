@@ -30,8 +30,7 @@ from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
 from volstore.core.fsm import Fsm
-from volstore.core.legacy.commands import ReplaceRegistry
-from volstore.core.legacy.fall_backs import RegisterVolumesV2, RestoreBackupV1, RestoreForeignBackup
+from volstore.core.legacy.commands import RegisterVolumesV2, ReplaceRegistry, RestoreBackupV1, RestoreForeignBackup
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import DeleteNode
 from volstore.core.store.outcomes import decode_outcome

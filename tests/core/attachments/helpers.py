@@ -10,7 +10,7 @@ from volstore.core.attachments.rows import Attachment, Operation, TargetState, V
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.claims.rows import WRITE
-from volstore.core.legacy.fall_backs import ClaimVolumeV3
+from volstore.core.legacy.commands import ClaimVolumeV3
 from volstore.core.nodes.commands import ReportNode
 from volstore.core.nodes.rows import NodeInfo
 

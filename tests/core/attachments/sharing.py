@@ -13,7 +13,7 @@ from volstore.core.backups.commands import BeginRestore, RestorePiece
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.claims.rows import WRITE
-from volstore.core.legacy.fall_backs import ClaimVolumeV3, RegisterVolumesV2, RestoreBackupV2
+from volstore.core.legacy.commands import ClaimVolumeV3, RegisterVolumesV2, RestoreBackupV2
 from volstore.core.namespaces.rows import Namespace
 from volstore.core.nodes.rows import NodeInfo
 from volstore.core.volumes.rows import Capability, Volume

@@ -28,7 +28,7 @@ from volstore.core.claims.commands import DetachVolume, ReleaseClaim, SweepClaim
 from volstore.core.claims.rows import READ, UNPUBLISHING, WRITE
 from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.commands import Command
-from volstore.core.legacy.fall_backs import ClaimVolumeV3
+from volstore.core.legacy.commands import ClaimVolumeV3
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.core.volumes.rows import Topology

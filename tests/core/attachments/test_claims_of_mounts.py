@@ -7,7 +7,7 @@ from tests.core.machine import Machine, drain_node, volume
 from volstore.core.attachments.rows import ATTACHED
 from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import READ, WRITE
-from volstore.core.legacy.fall_backs import RegisterVolumesV2
+from volstore.core.legacy.commands import RegisterVolumesV2
 from volstore.core.volumes.rows import Capability
 
 RESUME = ClaimVolume("default", "v", "a1", WRITE, resume=True)

@@ -12,7 +12,7 @@ from volstore.core.attachments.commands import CancelOperation, FenceNode, Repor
 from volstore.core.attachments.problems import UNMOUNT_STUCK
 from volstore.core.attachments.rows import ASSIGNED, ATTACHED, QUEUED
 from volstore.core.claims.rows import WRITE
-from volstore.core.legacy.fall_backs import ClaimVolumeV3, FenceNodeV2, ReportOutcomeV4
+from volstore.core.legacy.commands import ClaimVolumeV3, FenceNodeV2, ReportOutcomeV4
 
 
 def answer(machine: Machine, code: str, kind: type[ReportOutcomeV4] = ReportOutcome) -> None:

@@ -14,7 +14,7 @@ from volstore.core.attachments.operations import MOST_AT_ONCE, SECOND
 from volstore.core.attachments.rows import ASSIGNED
 from volstore.core.claims.rows import WRITE
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime
-from volstore.core.legacy.fall_backs import ClaimVolumeV3
+from volstore.core.legacy.commands import ClaimVolumeV3
 from volstore.core.nodes import executors
 from volstore.core.nodes.commands import SetNodeStatus
 

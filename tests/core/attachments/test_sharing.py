@@ -28,7 +28,7 @@ from volstore.core.backups.restored import set_up_waits
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.claims.rows import READ, WRITE
-from volstore.core.legacy.fall_backs import ClaimVolumeV3, RegisterVolumesV2
+from volstore.core.legacy.commands import ClaimVolumeV3, RegisterVolumesV2
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.store.outcomes import Idempotency
 from volstore.core.volumes.rows import Capability, MountOptions

@@ -8,7 +8,7 @@ from tests.core.machine import Machine
 from volstore.core.attachments.commands import ReportAttachments
 from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
-from volstore.core.legacy.fall_backs import FenceNodeV2
+from volstore.core.legacy.commands import FenceNodeV2
 from volstore.core.store.outcomes import Outcome
 
 MOUNT = UnexpectedMount("/x", "p", "ext-v", "a1")

@@ -13,7 +13,7 @@ from tests.server.leader.sweep import abandoned
 from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.restored import waits
 from volstore.core.backups.unlisted import may_have_more
-from volstore.core.legacy.fall_backs import ReportOutcomeV4, RestoreBackupV1
+from volstore.core.legacy.commands import ReportOutcomeV4, RestoreBackupV1
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.nodes.rows import NodeInfo
 from volstore.node.reconcile.paths import Paths, VolumeKey

@@ -8,7 +8,7 @@ from tests.core.machine import Machine, allocation, machine_with_plugin, node, p
 from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimKey, ReleaseClaim, SweepClaims, SweepClaimsOfGoneAllocations
 from volstore.core.claims.rows import READ, WRITE
-from volstore.core.legacy.fall_backs import ClaimVolumeV3, RegisterVolumesV2
+from volstore.core.legacy.commands import ClaimVolumeV3, RegisterVolumesV2
 from volstore.core.volumes.commands import RegisterVolumes
 from volstore.core.volumes.rows import Capability
 

@@ -14,7 +14,7 @@ from volstore.core.claims.allocation_commands import (
     PutAllocationsAnywhere,
 )
 from volstore.core.claims.rows import WRITE, Allocation
-from volstore.core.legacy.fall_backs import ClaimVolumeV2
+from volstore.core.legacy.commands import ClaimVolumeV2
 from volstore.core.rules import refused_parts
 from volstore.core.store import tombstones
 

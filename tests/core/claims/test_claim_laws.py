@@ -19,12 +19,14 @@ from volstore.core.claims.rules import READER_ONLY_MODES
 from volstore.core.commands import Command
 from volstore.core.legacy.commands import (
     ClaimVolumeV1,
+    ClaimVolumeV2,
+    ClaimVolumeV3,
     PutAllocationsV1,
     PutAllocationsV2,
     PutNamespaceV1,
     RegisterVolumesV1,
+    RegisterVolumesV2,
 )
-from volstore.core.legacy.fall_backs import ClaimVolumeV2, ClaimVolumeV3, RegisterVolumesV2
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.state import State
 from volstore.core.volumes.commands import DeregisterVolume

@@ -11,7 +11,7 @@ from tests.core.machine import allocation, claim_volume, fingerprint, volume
 from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocationsAnywhere
 from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.claims.rows import READ, RELEASE, WRITE, Claim
-from volstore.core.legacy.fall_backs import ClaimVolumeV2, ClaimVolumeV3
+from volstore.core.legacy.commands import ClaimVolumeV2, ClaimVolumeV3
 from volstore.core.namespaces.rows import Namespace
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import ACCESS_MODES

@@ -25,7 +25,7 @@ from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.reasons import reason_of_conflict
 from volstore.core.claims.rows import READ, WRITE
 from volstore.core.failover.commands import SetFailover
-from volstore.core.legacy.fall_backs import PutFenceDevice
+from volstore.core.legacy.commands import PutFenceDevice
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.nodes.rows import NodeInfo
 from volstore.core.standbys.commands import JoinQueue

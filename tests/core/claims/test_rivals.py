@@ -13,7 +13,7 @@ from volstore.core.claims.commands import ClaimVolume, check_use
 from volstore.core.claims.rows import READ, WRITE
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover.commands import SetFailover
-from volstore.core.legacy.fall_backs import PutFenceDevice
+from volstore.core.legacy.commands import PutFenceDevice
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.standbys.one_writer import may_still_write
 from volstore.core.store.levels import LEVEL

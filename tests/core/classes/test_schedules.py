@@ -11,7 +11,7 @@ from tests.core.classes.storage import Storage, create
 from tests.core.machine import fingerprint, volume
 from tests.problems import of_registry, of_volume, title_of
 from volstore.core.cluster_commands import AdoptLevel
-from volstore.core.legacy.fall_backs import DeleteVolumeV1
+from volstore.core.legacy.commands import DeleteVolumeV1
 from volstore.core.lifecycle.commands import DeleteSnapshot, TakeSnapshots, WantedSnapshot
 from volstore.core.lifecycle.rows import CREATE_VOLUME, CUT_SNAPSHOT, REMOVE_SNAPSHOT
 from volstore.core.schedules.commands import AT_ONCE, RunSchedules, SetSchedule

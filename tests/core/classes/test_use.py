@@ -10,7 +10,7 @@ from volstore.core.acl.rows import Caller
 from volstore.core.classes.commands import DeleteClass
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.commands import may
-from volstore.core.legacy.fall_backs import DeleteVolumeV1
+from volstore.core.legacy.commands import DeleteVolumeV1
 from volstore.core.lifecycle.commands import ExpandVolume, TakeSnapshots, WantedSnapshot
 from volstore.core.lifecycle.rows import Root
 from volstore.core.namespaces.commands import PutNamespace

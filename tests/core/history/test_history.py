@@ -34,7 +34,7 @@ from volstore.core.history.commands import BoundHistory
 from volstore.core.history.reading import Forgotten, as_of, changes_of, index_at
 from volstore.core.history.recorder import Recorder
 from volstore.core.history.table import HistoryBounds
-from volstore.core.legacy.fall_backs import ClaimVolumeV3, RegisterVolumesV2
+from volstore.core.legacy.commands import ClaimVolumeV3, RegisterVolumesV2
 from volstore.core.nodes.commands import DeleteNode
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.core.volumes.queries import VolumeQuery

@@ -14,7 +14,7 @@ from volstore.core.classes.commands import PutGuardedClass
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.facts.commands import SetFacts
 from volstore.core.kept.commands import DeleteKept, ForgetKept, RestoreVolume, RevertVolume
-from volstore.core.legacy.fall_backs import DeleteVolumeV1, RestoreBackupV2
+from volstore.core.legacy.commands import DeleteVolumeV1, RestoreBackupV2
 from volstore.core.lifecycle.commands import (
     CancelVolumeOperation,
     DeleteSnapshot,

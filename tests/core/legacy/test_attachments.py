@@ -22,12 +22,12 @@ from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.claims.rows import UNPUBLISHING, WRITE
 from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.legacy.commands import (
+    ClaimVolumeV3,
     PutAllocationsV1,
     PutManagedNode,
     ReportAttachmentsV1,
     ReportOutcomeV2,
 )
-from volstore.core.legacy.fall_backs import ClaimVolumeV3
 from volstore.core.nodes.rows import NodeInfo
 
 

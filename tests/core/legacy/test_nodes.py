@@ -9,8 +9,8 @@ from tests.core.machine import SECOND, controller, fingerprint, volume
 from volstore.core.history.reading import Forgotten, as_of, changes_of
 from volstore.core.legacy.commands import (
     PutAclTokenV1,
+    RegisterVolumesV2,
 )
-from volstore.core.legacy.fall_backs import RegisterVolumesV2
 from volstore.core.nodes.rows import DatedPlugin, Plugin, plugin_dates
 from volstore.core.volumes.commands import DeregisterVolume
 

@@ -14,14 +14,15 @@ from volstore.core.backups.restored import set_up_waits
 from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.claims.rows import WRITE
 from volstore.core.legacy.commands import (
+    ClaimVolumeV3,
     FenceNodeV1,
     PutAllocationsV1,
     PutManagedNode,
     PutNode,
+    RegisterVolumesV2,
     ReplaceState,
     ReportAttachmentsV1,
 )
-from volstore.core.legacy.fall_backs import ClaimVolumeV3, RegisterVolumesV2
 from volstore.core.namespaces.rows import Namespace
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.nodes.rows import NodeInfo

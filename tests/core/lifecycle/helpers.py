@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.core.lifecycle.fleet import wanted
 from tests.problems import of_registry
-from volstore.core.legacy.fall_backs import DeleteVolumeV1
+from volstore.core.legacy.commands import DeleteVolumeV1
 from volstore.core.lifecycle.commands import CreateVolumes, TakeSnapshots, WantedSnapshot
 
 CREATE, DELETE = CreateVolumes((wanted(),)), DeleteVolumeV1("default", "v")

@@ -17,7 +17,7 @@ from tests.core.lifecycle.simulation import World
 from volstore.core.backups import pause
 from volstore.core.belongings import remove_volume
 from volstore.core.kept import after_restore, bin, making_room, safeguards, taken_names
-from volstore.core.legacy.fall_backs import RestoreBackupV2
+from volstore.core.legacy.commands import RestoreBackupV2
 from volstore.core.lifecycle.actions import creating, deleting
 from volstore.core.lifecycle.disks import lives, names, parameters, sizes
 from volstore.core.lifecycle.queue import operations, outcomes, placement

@@ -14,7 +14,7 @@ from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.core.classes.commands import PutClass
 from volstore.core.classes.rows import VolumeClass
-from volstore.core.legacy.fall_backs import DeleteVolumeV1, RestoreBackupV2
+from volstore.core.legacy.commands import DeleteVolumeV1, RestoreBackupV2
 from volstore.core.lifecycle.actions import expanding
 from volstore.core.lifecycle.commands import (
     CancelVolumeOperation,

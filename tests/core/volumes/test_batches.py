@@ -11,7 +11,7 @@ from tests.core.machine import fingerprint, machine_with_plugin, volume
 from volstore.core.acl.rows import Caller
 from volstore.core.commands import DECLARATIONS
 from volstore.core.history.changes import _TOLD, REQUEST
-from volstore.core.legacy.fall_backs import RegisterVolumesV2
+from volstore.core.legacy.commands import RegisterVolumesV2
 from volstore.core.namespaces.rows import Namespace
 from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery

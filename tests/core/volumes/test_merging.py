@@ -17,8 +17,7 @@ from tests.core.machine import (
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.claims.rows import WRITE
-from volstore.core.legacy.commands import RegisterVolumesV1
-from volstore.core.legacy.fall_backs import ClaimVolumeV3, RegisterVolumesV2, RegisterVolumesV3
+from volstore.core.legacy.commands import ClaimVolumeV3, RegisterVolumesV1, RegisterVolumesV2, RegisterVolumesV3
 from volstore.core.volumes.commands import RegisterVolumes
 from volstore.core.volumes.merging import check_merge
 from volstore.core.volumes.rows import (

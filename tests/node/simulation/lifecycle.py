@@ -15,7 +15,7 @@ from tests.core.lifecycle.fleet import ABLE, wanted
 from tests.node.simulation.computers import ATTACHING, SECRET
 from tests.node.simulation.world import VOLUMES, World
 from volstore.api.lifecycle.work import args_of, result_of
-from volstore.core.legacy.fall_backs import DeleteVolumeV1
+from volstore.core.legacy.commands import DeleteVolumeV1
 from volstore.core.lifecycle.commands import CreateVolumes, DeleteSnapshot, ReportCall, TakeSnapshots, WantedSnapshot
 from volstore.core.lifecycle.rows import ASSIGNED, DELETE_VOLUME
 from volstore.node.reconcile.paths import VolumeKey

@@ -27,22 +27,20 @@ from volstore.core.claims.commands import ClaimKey, ClaimVolume, ReleaseClaim, S
 from volstore.core.claims.holders import claims
 from volstore.core.claims.rows import READ, UNPUBLISHING, WRITE
 from volstore.core.cluster_commands import AdvanceTime
-from volstore.core.commands import Command, fall_back_of, level_of
+from volstore.core.commands import Command, level_of
 from volstore.core.legacy.commands import (
+    ClaimVolumeV3,
     DrainNode,
     FenceNodeV1,
+    FenceNodeV2,
     PutAllocationsV1,
     PutManagedNode,
+    RegisterVolumesV2,
     ReplaceRegistry,
     ReplaceState,
     ReportAttachmentsV1,
     ReportNodeV1,
     ReportOutcomeV3,
-)
-from volstore.core.legacy.fall_backs import (
-    ClaimVolumeV3,
-    FenceNodeV2,
-    RegisterVolumesV2,
     ReportOutcomeV4,
     RestoreBackupV1,
     RestoreBackupV2,
@@ -100,8 +98,10 @@ class Fate(NamedTuple):
 def _as_released(command: Command) -> Command | None:
     """The command that a server of an earlier level proposed. Named seeds tell their stories only with those."""
     match command:
-        case FenceNode() | ReportOutcome():
-            return fall_back_of(command)
+        case FenceNode():
+            return FenceNodeV2(*astuple(command))
+        case ReportOutcome():
+            return ReportOutcomeV4(*astuple(command))
         case FenceNodeV2():
             return FenceNodeV1(*astuple(command))
         case ReportAttachments():
@@ -114,7 +114,7 @@ def _as_released(command: Command) -> Command | None:
             return RestoreBackupV1(command.id, command.keep_access)
         case RestoreBackupV1() | RestoreBackupV2() | RestoreBackup():
             return ReplaceRegistry(command.id) if command.keep_access else ReplaceState(command.id)
-    return fall_back_of(command)
+    return None
 
 
 class World:

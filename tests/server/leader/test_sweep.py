@@ -12,7 +12,7 @@ from volstore.core.claims.rows import READ
 from volstore.core.commands import Command
 from volstore.core.host_volumes.commands import DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.core.host_volumes.rows import HostVolume
-from volstore.core.legacy.fall_backs import ClaimVolumeV3, UpdateDrainV1
+from volstore.core.legacy.commands import ClaimVolumeV3, UpdateDrainV1
 from volstore.core.nodes.commands import EndDrain, ReportNode, SetNodeStatus, SweepNode
 from volstore.core.nodes.rows import Drain, reported
 from volstore.core.store.logtime import MAX_STEP

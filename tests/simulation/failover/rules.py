@@ -6,7 +6,7 @@ from volstore.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.core.backups.commands import RestoreBackup
 from volstore.core.failover.commands import BeginFence, PauseFailover, ReportFence, ReviewFence
 from volstore.core.failover.host_commands import RequestPowerOff
-from volstore.core.legacy.fall_backs import RestoreBackupV2
+from volstore.core.legacy.commands import RestoreBackupV2
 from volstore.core.nodes.commands import ReportNode, SetNodeStatus
 
 RECOVERS_IN = 9.0

@@ -22,7 +22,7 @@ from volstore.core.failover.commands import PauseFailover, SetFailover
 from volstore.core.failover.device_commands import SetFenceDevice
 from volstore.core.failover.host_commands import RequestPowerOff
 from volstore.core.failover.rows import Switch
-from volstore.core.legacy.fall_backs import PutFenceDevice, RestoreBackupV2
+from volstore.core.legacy.commands import PutFenceDevice, RestoreBackupV2
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.standbys.rows import Standing
 from volstore.core.standbys.standing import ReportStanding

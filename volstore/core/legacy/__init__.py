@@ -1,7 +1,6 @@
 """The commands and a few rules of earlier releases. Nothing here decides what a fully upgraded cluster does.
 
-commands.py has the commands that only old logs hold. fall_backs.py has those that a server still proposes in place of a
-live command while another member runs an earlier release. Only the decoder (codec.py) imports these two files. The live
+commands.py has the commands that only old logs hold, and only the decoder (codec.py) imports that file. The live
 command has the plain name, and its predecessors end in V1, V2 and so on. The log stores only a command's tag, so a
 class may be renamed.
 

@@ -132,10 +132,6 @@ class Registry(Protocol):
         """
         ...
 
-    async def known_to_all(self, command: Command, deadline: float) -> Command:
-        """Return the form of `command` that `submit` would propose now, which during an upgrade is an older one."""
-        ...
-
     async def barrier(self, *, stale: bool, deadline: float, began: float = math.inf) -> Contact:
         """Wait until `state` has every write that was acknowledged before the read began. With `stale`, return at once.
         Raises NoLeader past the deadline.
