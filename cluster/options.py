@@ -6,9 +6,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from cluster.api import Member
+from cluster.engine import Timing
 from cluster.net.transport import TransportLimits
-from cluster.raft.engine import Timing
-from cluster.storage.sealing import Keyring
+from cluster.sealing import Keyring
 
 
 @dataclass(frozen=True, slots=True)

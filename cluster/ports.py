@@ -1,6 +1,6 @@
 """Interfaces to the outside world: disk, network, randomness, and a thread for blocking work.
 
-A simulator replaces them; the real ones are in `storage/disk.py` and `net/tcp.py`. All coroutines run on one asyncio
+A simulator replaces them; the real ones are in `disk.py` and `network.py`. All coroutines run on one asyncio
 loop, and `loop.time()` is the only clock, so that a loop with virtual time can simulate everything.
 """
 

@@ -2,9 +2,7 @@
 
 from tests.parts import TESTS
 
-ONLY_RELEASED_IMPORT_PATHS = {"agent", "bexpr"}
-
 
 def test_every_package_has_a_folder_of_tests():
     packages = [file.parent.name for file in TESTS.parent.glob("volstore/*/__init__.py")]
-    assert {name for name in packages if not any((TESTS / name).rglob("test_*.py"))} == ONLY_RELEASED_IMPORT_PATHS
+    assert {name for name in packages if not any((TESTS / name).rglob("test_*.py"))} == set()

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from volstore.metrics import Family, as_json, as_text
+from volstore.metrics import as_json, as_text, counter, gauge
 
-FAMILIES = [
-    Family("disk_free", "gauge", "Free", (((("pool", "a"),), 2),)),
-    Family("runs", "counter", "Runs", (((), 3),)),
-]
+FAMILIES = [gauge("disk_free", "Free", 2, pool="a"), counter("runs", "Runs", 3)]
 
 
 def test_families_become_text_and_json() -> None:

@@ -7,8 +7,8 @@ import heapq
 from collections.abc import Callable
 from itertools import count
 
+from cluster.engine import BATCH
 from cluster.member.sessions import Answer, ReplicatedState
-from cluster.raft.engine import BATCH
 from cluster.raft.storage import SafetyViolation
 from cluster.storage.journal import Journal
 

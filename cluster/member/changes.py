@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from cluster.api import LogError, Member
+from cluster.engine import CONFIGURATION
 from cluster.member.applier import Applier
 from cluster.member.context import Conditions, MemberContext
 from cluster.member.intake import Intake
 from cluster.member.peers import Peers
-from cluster.raft.engine import CONFIGURATION
 from cluster.raft.membership import Configuration
 from cluster.storage.journal import Journal
 

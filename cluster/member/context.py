@@ -7,9 +7,9 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 from cluster.api import LogError
+from cluster.engine import Engine
 from cluster.net.rate_limit import Logger, RateLimitedLog
 from cluster.options import Options
-from cluster.raft.engine import Engine
 from cluster.raft.messages import Frame
 
 

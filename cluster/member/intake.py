@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from cluster.api import NotApplied, Outcome, Unknown
+from cluster.engine import BATCH
 from cluster.member import sessions
 from cluster.member.context import MemberContext
 from cluster.member.sessions import Answer, Item, ReplicatedState, proposal
-from cluster.raft.engine import BATCH
 
 # This member's own proposals: numbered, sent to the leader, resent when the leader changes, ended at their deadline.
 

@@ -25,7 +25,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
-from cluster.raft.engine import Engine
+from cluster.engine import Engine
 from cluster.raft.membership import Configuration, majority
 
 WENT_BACK = "this disk went back in time"

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Protocol
 
 from cluster.api import LogError, Member
+from cluster.engine import CONFIGURATION
 from cluster.member import lost_logs
 from cluster.member.context import MemberContext
 from cluster.member.lost_logs import Known
@@ -16,7 +17,6 @@ from cluster.net.greeting import Admit
 from cluster.net.handshake import Identity
 from cluster.net.outsiders import MOST_OUTSIDERS, Outsider, claimed, is_disk_of
 from cluster.net.transport import Transport
-from cluster.raft.engine import CONFIGURATION
 from cluster.raft.membership import Configuration
 from cluster.storage.identity import Refusal
 

@@ -13,8 +13,8 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Protocol
 
 from cluster.api import LogError
+from cluster.engine import Message
 from cluster.member.context import MemberContext
-from cluster.raft.engine import Message
 from cluster.storage.journal import Journal, JournalFailed
 from cluster.storage.segments import FULL
 

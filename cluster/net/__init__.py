@@ -1,1 +1,1 @@
-"""Connections between members: frames, handshakes, TCP and TLS."""
+"""Connections between members: frames, handshakes and streams."""

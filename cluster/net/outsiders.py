@@ -15,7 +15,7 @@ from collections.abc import Collection, Mapping
 from msgspec import Struct
 
 from cluster.api import Member
-from cluster.net.tcp import split_address
+from cluster.network import split_address
 from cluster.raft.membership import Configuration, majority
 
 MOST_OUTSIDERS = 16

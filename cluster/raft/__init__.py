@@ -1,1 +1,1 @@
-"""Raft's rules, without asyncio or a disk. Messages and the time go in, and messages and log positions come out."""
+"""The parts of Raft's rules that `cluster/engine.py` joins. They use neither asyncio nor a disk."""

@@ -4,7 +4,7 @@ pysyncobj 0.3.17 keeps roles, terms, votes and the follower's log, and decides w
 drives it without its threads, sockets, files and pickles, and overrides the parts whose faults INTERNALS.md lists as
 holes: sending (it has no window, cuts entries in pieces, walks the log), applying (it calls back before it moves on),
 compaction (it blocks) and time-outs (the engine has its own, with PreVote). The rules that replace them are in
-`engine.py`.
+`cluster/engine.py`.
 """
 
 from __future__ import annotations

@@ -11,10 +11,10 @@ import contextlib
 import errno
 
 from cluster.ports import Disk, File
+from cluster.sealing import Keyring, Seals
 from cluster.storage.records import JournalError
 from cluster.storage.replay import list_segments, read_header
 from cluster.storage.sealed_disk import SealedDisk
-from cluster.storage.sealing import Keyring, Seals
 from cluster.storage.segments import FULL, SegmentWriter
 from cluster.storage.snapshots import FOLDER
 

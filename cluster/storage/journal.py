@@ -12,14 +12,15 @@ from collections.abc import Callable
 from functools import partial
 
 from cluster.ports import Disk
+from cluster.raft.storage import Entry
+from cluster.sealing import Keyring, Seals
 from cluster.storage.buffered_log import BufferedLog
 from cluster.storage.records import JournalDamaged, JournalError, Kind
 from cluster.storage.replay import Recovered, SegmentState
-from cluster.storage.sealing import Keyring, Seals
 from cluster.storage.segments import FULL, SegmentWriter
 from cluster.storage.write_queue import WriteQueue
 
-__all__ = ["Journal", "JournalDamaged", "JournalError", "JournalFailed"]
+__all__ = ["Entry", "Journal", "JournalDamaged", "JournalError", "JournalFailed"]
 
 
 class JournalFailed(JournalError):

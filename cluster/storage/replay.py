@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
 from cluster.ports import Disk
+from cluster.sealing import NotSealed, SealBroken, Seals, described
 from cluster.storage.entries import EntryLog
 from cluster.storage.records import (
     PREAMBLE_BYTES,
@@ -24,7 +25,6 @@ from cluster.storage.records import (
     decode_vote,
     scan,
 )
-from cluster.storage.sealing import NotSealed, SealBroken, Seals, described
 
 FOLDER = "journal"
 _PAGE = 4096

@@ -16,9 +16,9 @@ import os
 import struct
 
 from cluster.ports import Disk, File
+from cluster.sealing import KeyMissing, Keyring, SealBroken
 from cluster.storage.disk_decorators import WrappedDisk
 from cluster.storage.records import NONCE_BYTES, TAG_BYTES, JournalError
-from cluster.storage.sealing import KeyMissing, Keyring, SealBroken
 
 FORMAT_VERSION = 2
 MAGIC = b"SEALEDFL"

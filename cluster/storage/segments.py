@@ -6,6 +6,7 @@ import errno
 from dataclasses import dataclass, field
 
 from cluster.ports import Disk, File
+from cluster.sealing import Seals
 from cluster.storage.records import (
     FORMAT_VERSION,
     PREAMBLE_BYTES,
@@ -20,7 +21,6 @@ from cluster.storage.records import (
     seed_of,
 )
 from cluster.storage.replay import FOLDER, Recovered, Restart, recover, restart_whole, segment_file
-from cluster.storage.sealing import Seals
 
 RESERVE = "reserve"
 FULL = (errno.ENOSPC, errno.EDQUOT)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from cluster.sealing import Seals
 from cluster.storage.records import Kind, seed_of
 from cluster.storage.replay import Restart, SegmentState, View, restart_from, restart_whole
-from cluster.storage.sealing import Seals
 from cluster.storage.segments import Batch, encode_sealed, start_of_segment
 
 

@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from typing import Any
 
 from cluster.ports import Disk
+from cluster.sealing import Keyring, Seals, key_name
 from cluster.storage.kept import FOLDER as KEPT
 from cluster.storage.records import JournalDamaged, JournalError, Kind, Record, Segment, decode_vote, scan
 from cluster.storage.replay import FOLDER as JOURNAL
 from cluster.storage.replay import list_segments, read_header, read_segment, recover, segment_file
 from cluster.storage.sealed_disk import MAGIC
-from cluster.storage.sealing import Keyring, Seals, key_name
 from cluster.storage.snapshots import FOLDER as SNAPSHOTS
 
 _DIGEST_CHARACTERS = 16

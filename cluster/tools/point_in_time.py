@@ -9,8 +9,9 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import NamedTuple
 
+from cluster.engine import BATCH
 from cluster.ports import Disk, File
-from cluster.raft.engine import BATCH
+from cluster.sealing import Keyring, Seals
 from cluster.storage import snapshots
 from cluster.storage.disk_decorators import WrappedDisk
 from cluster.storage.identity import owner
@@ -19,7 +20,6 @@ from cluster.storage.records import JournalError, Kind, Record
 from cluster.storage.replay import FOLDER as JOURNAL
 from cluster.storage.replay import list_segments, read_segment, read_segments, segment_file
 from cluster.storage.sealed_disk import SealedDisk
-from cluster.storage.sealing import Keyring, Seals
 from cluster.storage.snapshot_format import SnapshotDamaged, SnapshotMeta, decode_chunks, decode_header
 
 

@@ -9,14 +9,14 @@ from __future__ import annotations
 from msgspec import Struct
 
 from cluster.api import LogError, Member
+from cluster.engine import BATCH, CONFIGURATION
 from cluster.ports import Disk, Random
-from cluster.raft.engine import BATCH, CONFIGURATION
 from cluster.raft.membership import Configuration, Configurations
+from cluster.sealing import Keyring
 from cluster.storage import identity
 from cluster.storage.identity import DataIdentity
 from cluster.storage.journal import Journal, JournalError
 from cluster.storage.sealed_disk import SealedDisk
-from cluster.storage.sealing import Keyring
 from cluster.storage.snapshots import SnapshotMeta, SnapshotStore
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from cluster.storage.sealing import Keyring
+from cluster.sealing import Keyring
 from tests.http.conftest import Api
 from tests.http.guarded import MANAGEMENT, served, with_token
 from volstore.backup.token_secrets import TokenSecrets

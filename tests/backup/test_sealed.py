@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.storage.sealing import Keyring, key_id_of, key_name
+from cluster.sealing import Keyring, key_id_of, key_name
 from tests import chance
 from tests.backup.helpers import META, PACKED, STATE, archive
 from volstore.backup import sealed as sealed_backup

@@ -32,8 +32,8 @@ from tests.bench.busy import busy
 from tests.bench.connections import Connection, connect, request
 from tests.process.agents import PLUGIN, until, volume
 from tests.process.sites import Site, a_site
+from volstore.agent.config import multiplied_times
 from volstore.client import SyncClient
-from volstore.server.config.config import multiplied_times
 from volstore.setup.services import Processes
 
 _NAMES = ("s1", "s2", "s3")

@@ -20,8 +20,8 @@ import aiohttp
 
 from tests.bench.certificates import Certificates
 from tests.process.agents import START_LIMIT, Agent, agents
+from volstore.agent.config import SETUP_RAFT_MULTIPLIER
 from volstore.client import Connection, SyncClient
-from volstore.server.config.config import SETUP_RAFT_MULTIPLIER
 
 TOKEN = str(uuid.uuid4())
 NODE_RULES = 'namespace "default" { capabilities = ["csi-mount-volume"] }\nplugin { policy = "write" }'

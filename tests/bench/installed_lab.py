@@ -6,9 +6,9 @@ import uuid
 
 from tests.bench.installed import NODE_RULES
 from tests.hosts.lab import HUB, Lab, until
+from volstore.agent.config import SETUP_RAFT_MULTIPLIER
 from volstore.drill.targets.security import Security
 from volstore.formats.toml import toml
-from volstore.server.config.config import SETUP_RAFT_MULTIPLIER
 
 _CA, _TOKEN = "/etc/volstore/ca.pem", "/etc/volstore/token"
 _COMMAND = f'#!/bin/sh\nVOLSTORE_CACERT={_CA} VOLSTORE_TOKEN=$(cat {_TOKEN}) exec /usr/bin/volstore "$@"\n'

@@ -38,9 +38,9 @@ from tests.bench.installed import TOKEN
 from tests.bench.report import Row, machine, table
 from tests.bench.socketless import Socketless
 from tests.process.agents import free_ports, volume
+from volstore.agent.config import AgentConfig, load
 from volstore.http.limits import scheduler
 from volstore.server import gc_policy
-from volstore.server.config.config import AgentConfig, load
 from volstore.server.sample import sample_nodes
 from volstore.server.server import RunningServer
 

@@ -15,7 +15,7 @@ import pytest
 
 from tests.cli.conftest import Cli
 from tests.cli.recorded import RecordedServer
-from volstore.server.config.settings import SETTINGS, TABLE
+from volstore.agent.settings import SETTINGS, TABLE
 
 VOLSTORE = [sys.executable, "-c", "import sys; from volstore.cli import main; sys.exit(main())"]
 

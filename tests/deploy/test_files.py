@@ -23,11 +23,11 @@ from tests.core.attachments.helpers import fleet
 from tests.http.cluster_admin import ONE_NODE
 from tests.http.routes import API, ENDLESS
 from tests.problems import seen
+from volstore.agent.config import SETUP_RAFT_MULTIPLIER, load
 from volstore.api.attachments import storage, usage
 from volstore.api.health import metrics as health
 from volstore.api.operator.cluster import metrics_route, monitor_route
 from volstore.api.operator.endpoints import operator_routes
-from volstore.api.operator.metrics import Figures, as_text, families
 from volstore.api.unsupported import why_not
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
@@ -35,7 +35,7 @@ from volstore.core.usage.board import Board
 from volstore.core.usage.storage_board import StorageBoard
 from volstore.http.server.request_metrics import RequestFigures
 from volstore.http.server.router import Router
-from volstore.server.config.config import SETUP_RAFT_MULTIPLIER, load
+from volstore.metrics import Figures, as_text, families
 from volstore.tls.certificates import create_authority
 
 DEPLOY = Path(__file__).parents[2] / "deploy"

@@ -13,10 +13,10 @@ from tests.core.attachments.helpers import fleet
 from tests.core.replicas.troubles import catching_up
 from tests.problems import seen
 from tests.ui import answer_types
+from volstore.agent.settings import SETTINGS
 from volstore.api.attachments import storage, usage
 from volstore.api.health import metrics as health
 from volstore.api.operator.cluster_admin import PeerView, ServerStatus
-from volstore.api.operator.metrics import Figures, families
 from volstore.common.settings import Setting
 from volstore.core.problem import KINDS, NOTICE, PROBLEM
 from volstore.core.usage.board import Board
@@ -25,9 +25,9 @@ from volstore.http.limits.capacity import Admission, Outgoing
 from volstore.http.limits.scheduler import Scheduler
 from volstore.http.server.registry import ServerView
 from volstore.http.server.request_metrics import RequestFigures
+from volstore.metrics import Figures, families
 from volstore.node.settings import SETTINGS as NODE_SETTINGS
 from volstore.protocol import refusals
-from volstore.server.config.settings import SETTINGS
 
 DOCS = Path(__file__).parents[2] / "docs"
 _MARK = "<!-- Written by `make docs` from the code. Change the code's texts, not this file. -->"

@@ -15,7 +15,7 @@ import aiohttp
 import msgspec
 import pytest
 
-from cluster.storage.disk import RealDisk
+from cluster.disk import RealDisk
 from tests.process.agents import (
     Agent,
     agents,

@@ -14,9 +14,9 @@ import aiohttp
 import pytest
 import structlog
 
-from cluster.net.tcp import TcpNetwork
+from cluster.disk import RealDisk
 from cluster.net.transport import Identity, Transport
-from cluster.storage.disk import RealDisk
+from cluster.network import TcpNetwork
 from cluster.storage.identity import held
 from tests import chance
 from tests.process.agents import Agent, add_plugin, formed, free_ports, get, leader, until, volume

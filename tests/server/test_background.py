@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from tests.process.agents import free_ports
+from volstore.agent.config import load
 from volstore.server import server
-from volstore.server.config.config import load
 
 
 @pytest.mark.parametrize(

@@ -8,11 +8,11 @@ from random import Random
 import pytest
 
 from cluster.api import LogError
+from cluster.disk import RealDisk
 from cluster.storage import identity
-from cluster.storage.disk import RealDisk
+from volstore.agent.config import AgentConfig, load
 from volstore.http.server.members import MembersClient
 from volstore.server.cluster_admin import cluster_to_serve
-from volstore.server.config.config import AgentConfig, load
 
 
 def configured(folder: Path, **flags: str | tuple[str, ...]) -> AgentConfig:

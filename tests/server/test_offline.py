@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.storage.disk import RealDisk
+from cluster.disk import RealDisk
 from volstore.server.offline import DEV_MARKER, OfflineError, _as_user, prepare_dev_directory, verify_journal
 
 

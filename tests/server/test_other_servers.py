@@ -2,7 +2,7 @@
 
 import asyncio
 
-from cluster.storage.disk import RealDisk
+from cluster.disk import RealDisk
 from tests.waiting import eventually
 from volstore.common import other_servers
 from volstore.server import other_servers as noting

@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from volstore.server.config.config import load
+from volstore.agent.config import load
 from volstore.server.config.tls import tls_of
 from volstore.server.renewal import renew
 from volstore.tls.certificates import (

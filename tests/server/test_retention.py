@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.storage.disk import Room
-from cluster.storage.sealing import Keyring
+from cluster.disk import Room
+from cluster.sealing import Keyring
 from volstore.server.retention import Retention
 
 NOW = 1_000_000.0

@@ -22,6 +22,8 @@ from typing import Any
 
 import pytest
 
+from cluster import engine
+from cluster.engine import Election, Engine, Leadership
 from cluster.member import boot
 from cluster.member.applier import Applier
 from cluster.member.changes import Changes
@@ -32,8 +34,6 @@ from cluster.member.peers import Peers
 from cluster.member.persistence import Persistence
 from cluster.member.sessions import Answer, ReplicatedState
 from cluster.member.snapshots import Receiving
-from cluster.raft import engine
-from cluster.raft.engine import Election, Engine, Leadership
 from cluster.raft.progress import Progress, RoundTimes
 from cluster.raft.pysyncobj_adapter import Raft
 from cluster.raft.storage import LogView, Verified

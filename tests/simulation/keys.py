@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, cast
 
 import pytest
 
-from cluster.storage.sealing import KEY_BYTES, Keyring
+from cluster.sealing import KEY_BYTES, Keyring
 from volstore.common.quorum import majority
 from volstore.core.store.errors import ApiError
 from volstore.http.server.registry import Registry

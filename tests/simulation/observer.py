@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 from zlib import crc32
 
 from cluster.api import Applied, NotApplied, Outcome
+from cluster.engine import CONFIGURATION, WINDOW
 from cluster.net.outsiders import ANSWERS, HEARD, claimed, is_disk_of
-from cluster.raft.engine import CONFIGURATION, WINDOW
 from cluster.raft.membership import Configuration
 from tests.simulation.ages import Ages
 from tests.simulation.holes import apply_again

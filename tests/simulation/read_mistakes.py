@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 import pytest
 
+from cluster.engine import Leadership
 from cluster.member import reads
 from cluster.member.context import MemberContext
-from cluster.raft.engine import Leadership
 from cluster.raft.membership import majority
 from cluster.raft.messages import Frame
 from cluster.raft.progress import Answer

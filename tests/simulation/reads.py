@@ -15,8 +15,8 @@ from random import Random
 import pytest
 
 from cluster.api import LogError, Member, NoLeader, ReadMode
+from cluster.engine import Engine, Leadership
 from cluster.log import ReplicatedLog
-from cluster.raft.engine import Engine, Leadership
 from cluster.raft.membership import Configuration
 from cluster.raft.progress import Answer
 from tests.simulation.faults import KINDS, Act, Fault

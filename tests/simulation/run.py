@@ -12,8 +12,9 @@ from typing import Any
 
 import pytest
 
+from cluster import engine
 from cluster.member import applier
-from cluster.raft import engine, progress
+from cluster.raft import progress
 from tests.simulation import operator
 from tests.simulation.faults import CLOCKS, CONNECTIONS, KINDS, MOVES, STAGED, Fault, draw_kinds, draw_schedule
 from tests.simulation.slow import Laggards

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 import msgpack
 
 from cluster.api import LogError
+from cluster.engine import BATCH
 from cluster.log import ReplicatedLog
-from cluster.raft.engine import BATCH
 from cluster.storage.snapshots import SnapshotMeta
 from tests.simulation.server import Lost
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.storage.sealing import Keyring
+from cluster.sealing import Keyring
 from tests.simulation.holes import Hole
 from tests.simulation.run import draw_plan, run
 from volstore.core.acl.commands import PutClusterKeys

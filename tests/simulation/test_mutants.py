@@ -6,7 +6,7 @@ import inspect
 
 import pytest
 
-from cluster.raft.engine import Engine
+from cluster.engine import Engine
 from tests.simulation import holes
 from tests.simulation.mutants import MUTANTS, Mutant
 from tests.simulation.run import run

@@ -8,9 +8,9 @@ from dataclasses import dataclass, field, replace
 from random import Random
 
 from cluster.api import Member
+from cluster.engine import Timing
 from cluster.net.transport import TransportLimits
 from cluster.options import Options
-from cluster.raft.engine import Timing
 from tests.simulation.clocks import Clocks
 from tests.simulation.holes import Hole
 from tests.simulation.keys import Keys

@@ -1,1 +1,1 @@
-"""An import path that releases offered. The server is in `volstore.server`."""
+"""The configuration of a server, which `volstore agent` starts. The server itself is in `volstore.server`."""

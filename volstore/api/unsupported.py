@@ -9,7 +9,7 @@ from __future__ import annotations
 from volstore.api.common.paging import wanted
 from volstore.api.common.resource import Watched, showing
 from volstore.api.common.schemas import TYPE
-from volstore.formats.filter.schema import Record
+from volstore.bexpr.schema import Record
 from volstore.http import toolkit as http
 
 

@@ -1,5 +1,6 @@
-"""An import path that releases offered. The code is in `volstore.formats.filter`."""
+"""Nomad's filter expressions (go-bexpr): parses them, and compiles them to tests of rows. Pure."""
 
-from volstore.formats.filter import EvaluationError, FilterError, Predicate, SyntaxFault, compile_filter, parse
+from volstore.bexpr.compiler import Predicate, compile_filter
+from volstore.bexpr.parser import EvaluationError, FilterError, SyntaxFault, parse
 
 __all__ = ["EvaluationError", "FilterError", "Predicate", "SyntaxFault", "compile_filter", "parse"]

@@ -10,10 +10,10 @@ from typing import Any
 
 import click
 
+from volstore.agent.config import AgentConfig, ConfigError, load
+from volstore.agent.settings import CONFIG_VARIABLE, DEV_DEFAULTS, SETTINGS, TABLE
 from volstore.cli_common.arguments import SingleDash, sections_of
 from volstore.cli_common.output import complain
-from volstore.server.config.config import AgentConfig, ConfigError, load
-from volstore.server.config.settings import CONFIG_VARIABLE, DEV_DEFAULTS, SETTINGS, TABLE
 
 
 class BadConfiguration(click.ClickException):

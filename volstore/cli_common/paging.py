@@ -69,8 +69,8 @@ NOT_PAGED = Paging()
 
 
 def _matching(expression: str, items: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    from volstore.formats.filter import FilterError, compile_filter
-    from volstore.formats.filter.schema import DYNAMIC, Record
+    from volstore.bexpr import FilterError, compile_filter
+    from volstore.bexpr.schema import DYNAMIC, Record
 
     shape = Record({name: (DYNAMIC, methodcaller("get", name, "")) for item in items for name in item}, "item")
     try:

@@ -10,13 +10,13 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+from volstore.agent.settings import BY_NAME
 from volstore.common.quorum import in_restart_order, majority, may_fail
 from volstore.common.text import did_you_mean
 from volstore.common.text_files import Unreadable, parse_toml, read_text
 from volstore.common.units import parse_duration
 from volstore.drill.record import Kind
 from volstore.drill.targets.target import Fault, FaultKind
-from volstore.server.config.settings import BY_NAME
 
 # A scenario as plain values.
 

@@ -6,10 +6,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
+from volstore.agent.config import RAFT_TIMES, SETUP_RAFT_MULTIPLIER, multiplied_times
 from volstore.drill.exchange import Exchange
 from volstore.drill.scenario import Scenario
 from volstore.drill.targets.target import TargetError, TargetServer
-from volstore.server.config.config import RAFT_TIMES, SETUP_RAFT_MULTIPLIER, multiplied_times
 
 _SETTING = "election_timeout_max"
 

@@ -1,1 +1,1 @@
-"""Parsers of the texts that people write, in Nomad's dialects: HCL and filter expressions."""
+"""The formats of the files that people write: HCL in Nomad's dialect, and TOML."""

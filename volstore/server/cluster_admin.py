@@ -14,10 +14,11 @@ from typing import Any, TypeVar
 import structlog
 
 from cluster.api import LogError, Member, MemberStatus, Role, Status
+from cluster.disk import RealDisk, Room
 from cluster.log import ReplicatedLog
+from cluster.sealing import Keyring
 from cluster.storage import identity
-from cluster.storage.disk import RealDisk, Room
-from cluster.storage.sealing import Keyring
+from volstore.agent.config import AgentConfig
 from volstore.api.operator.cluster_admin import NewPeer, Past, PeerView, Reach, ServerStatus
 from volstore.api.operator.endpoints import Compacted
 from volstore.api.operator.health import SLOW_SYNC
@@ -29,7 +30,6 @@ from volstore.core.store.levels import LEVEL
 from volstore.http.server.members import MembersClient, MemberUnreachable
 from volstore.http.server.registry import ClusterView, LeadershipMoved, ServerView
 from volstore.server import logs
-from volstore.server.config.config import AgentConfig
 from volstore.server.config.safeguards import safeguards_of, why_not_join
 from volstore.server.config.tls import Tls, key_digest
 from volstore.server.leader.autopilot import follow_moves, remove_the_dead

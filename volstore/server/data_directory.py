@@ -8,9 +8,9 @@ from collections.abc import Callable
 import structlog
 
 from cluster.api import LogError
+from cluster.disk import RealDisk
 from cluster.log import ReplicatedLog
 from cluster.storage import identity, snapshots
-from cluster.storage.disk import RealDisk
 
 LOOK_EVERY = 2.0
 """The data directory is checked at this interval, in seconds."""

@@ -21,13 +21,13 @@ from pathlib import Path
 from typing import Any
 
 from cluster.api import LogError
+from cluster.disk import RealDisk
 from cluster.member.sessions import lone_batch
+from cluster.sealing import Keyring
 from cluster.storage import identity, kept
-from cluster.storage.disk import RealDisk
 from cluster.storage.first_sealing import seal_directory
 from cluster.storage.records import JournalError
 from cluster.storage.replay import list_segments, read_header
-from cluster.storage.sealing import Keyring
 from cluster.tools import inspect
 from cluster.tools import recover as disaster
 from volstore.common import paths
@@ -41,7 +41,7 @@ REMOVED_MARKER = "removed"
 """A server leaves this file when it stops because the cluster has removed it. Its log may not say so, and without the
 file `volstore setup remove` couldn't tell it from a member that is only stopped."""
 _LOCK = "lock"
-"""The lock file of cluster.storage.disk. A wipe leaves it in place, or two servers could each lock a different file of
+"""The lock file of cluster.disk. A wipe leaves it in place, or two servers could each lock a different file of
 this name."""
 
 

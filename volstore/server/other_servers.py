@@ -8,7 +8,7 @@ from functools import partial
 
 import structlog
 
-from cluster.storage.disk import RealDisk
+from cluster.disk import RealDisk
 from volstore.common import other_servers
 
 _LOOK_EVERY, _AGAIN_AFTER = 0.5, 30.0

@@ -14,10 +14,10 @@ from pathlib import Path
 from time import time_ns
 
 from cluster.api import Captured
+from cluster.disk import RealDisk
 from cluster.member.sessions import ReplicatedState
-from cluster.storage.disk import RealDisk
+from cluster.sealing import Keyring
 from cluster.storage.kept import FOLDER as KEPT
-from cluster.storage.sealing import Keyring
 from cluster.tools import point_in_time
 from volstore.core.backups.commands import Recovering, Restoring
 from volstore.core.codec import decode
@@ -199,7 +199,7 @@ def main() -> int:
     gc.disable()
     import structlog
 
-    from cluster.storage.disk import RealDisk
+    from cluster.disk import RealDisk
     from cluster.storage.records import JournalError
     from cluster.storage.snapshot_format import SnapshotDamaged
     from volstore.core.codec import UnknownCommand

@@ -19,6 +19,7 @@ import structlog
 import uvloop
 
 from cluster.api import LogError, Removed
+from volstore.agent.config import AgentConfig, ConfigError
 from volstore.common.descriptors import raise_descriptor_limit
 from volstore.common.libraries import UnfitLibrary, check_server
 from volstore.common.text import shortened
@@ -26,7 +27,6 @@ from volstore.core.store.errors import NoLeader
 from volstore.linux import systemd
 from volstore.server import gc_policy, logs
 from volstore.server.cluster_admin import cluster_to_serve
-from volstore.server.config.config import AgentConfig, ConfigError
 from volstore.server.config.keys import KeysError
 from volstore.server.config.options import VERSION
 from volstore.server.config.tls import TlsError, members_client, tls_of
@@ -42,7 +42,7 @@ Reload = Callable[[], AgentConfig]
 EXIT_WITHIN = 5.0
 """The process of a failed server ends within so many seconds, even if its disk hangs."""
 
-_OF_CONNECTIONS = ("volstore.http.", "volstore.api.", "cluster.net.tcp")
+_OF_CONNECTIONS = ("volstore.http.", "volstore.api.", "cluster.network", "cluster.net.tcp_stream")
 """An uncaught exception in these modules concerns only one connection, and mustn't let a stranger end the server."""
 _OF_THE_NODE = ("volstore.http.watch.waiters", "volstore.api.volumes.watch")
 """These modules are exceptions to that rule, because they serve all connections. After a failure in them, no blocking

@@ -12,9 +12,9 @@ from collections.abc import Callable
 
 import structlog
 
+from volstore.agent.config import AgentConfig
 from volstore.common.private_files import replace_private
 from volstore.common.text import host_and_port
-from volstore.server.config.config import AgentConfig
 from volstore.server.config.tls import Tls, TlsError, authority_of
 from volstore.tls import certificates
 from volstore.tls.revocation import id_of, read_revoked

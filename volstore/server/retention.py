@@ -13,10 +13,10 @@ from pathlib import Path
 import structlog
 from msgspec import Struct
 
-from cluster.storage.disk import RealDisk, Room
+from cluster.disk import RealDisk, Room
+from cluster.sealing import Keyring
 from cluster.storage.kept import BEGINNING_BYTES, FOLDER, is_sealed
 from cluster.storage.records import JournalError
-from cluster.storage.sealing import Keyring
 from cluster.storage.snapshot_format import SnapshotDamaged
 from volstore.api.operator.cluster_admin import Past, Reach
 from volstore.core.store.errors import ApiError

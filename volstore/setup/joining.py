@@ -18,13 +18,13 @@ from typing import Any
 
 from cryptography import x509
 
+from volstore.agent.config import AgentConfig
 from volstore.cli_common import contexts
 from volstore.cli_common.output import Failed, complain, echo
 from volstore.client import ClientError, Connection, HttpError, SyncClient
 from volstore.common import other_servers, paths
 from volstore.common.units import format_duration
 from volstore.protocol.join_token import JoinToken
-from volstore.server.config.config import AgentConfig
 from volstore.setup.machine import Machine
 from volstore.tls.certificates import fingerprint, pem_of, read_certificates
 

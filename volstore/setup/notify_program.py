@@ -10,10 +10,10 @@ import socket
 from collections.abc import Collection
 from pathlib import Path
 
+from volstore.agent.config import ConfigError, load
 from volstore.cli_common.output import Failed, echo
 from volstore.common.private_files import replace_private
 from volstore.formats.toml import toml_line
-from volstore.server.config.config import ConfigError, load
 from volstore.setup.machine import Machine
 from volstore.setup.services import services_of
 

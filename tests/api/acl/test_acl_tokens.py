@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from cluster.storage.sealing import Keyring
+from cluster.sealing import Keyring
 from tests.http.conftest import SETTINGS, Api, serve
 from tests.http.guarded import DENIED, MANAGEMENT, client, served, with_token
 from volstore.backup.token_secrets import TokenSecrets

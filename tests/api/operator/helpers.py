@@ -14,11 +14,11 @@ from volstore.api.operator.cluster import metrics_route
 from volstore.api.operator.cluster_admin import PeerView, ServerStatus
 from volstore.api.operator.endpoints import operator_routes
 from volstore.api.operator.health import ClusterHealth, Report, judge
-from volstore.api.operator.metrics import Figures, families
 from volstore.api.routes import api_server
 from volstore.backup.sealed import BackupKeys
 from volstore.http.server.registry import ClusterView, ServerView
 from volstore.http.server.settings import HttpSettings
+from volstore.metrics import Figures, families
 
 NAMES = ("s1", "s2", "s3")
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from cluster.storage.sealing import Keyring, key_id_of, key_name
+from cluster.sealing import Keyring, key_id_of, key_name
 from tests.api.operator.helpers import Node, serving
 from tests.core.machine import grant_token, put_node
 from tests.http.cluster_admin import NODE, cut_off

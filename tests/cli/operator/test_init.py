@@ -8,7 +8,7 @@ import pytest
 
 from tests.cli.conftest import Cli, read, write
 from tests.cli.operator.helpers import files, mode
-from volstore.server.config.config import AgentConfig, load
+from volstore.agent.config import AgentConfig, load
 from volstore.tls.certificates import issued_by, names_of, read_certificates
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.storage.disk import RealDisk
+from cluster.disk import RealDisk
 from cluster.storage.journal import Journal
 from tests.cli.conftest import Cli
 

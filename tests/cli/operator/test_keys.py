@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.storage.sealing import key_id_of, key_name
+from cluster.sealing import key_id_of, key_name
 from tests.cli.conftest import Result
 from volstore.cli import main
 from volstore.server.config.keys import KeysError, data_keys, read_keys

@@ -21,7 +21,7 @@ from typing import Any
 import pytest
 import structlog
 
-from cluster.storage.sealing import Keyring
+from cluster.sealing import Keyring
 from tests.backup.storage import bucket
 from tests.cli.conftest import Cli, read, write
 from tests.cli.recorded import RecordedServer

@@ -10,10 +10,10 @@ from typing import Any
 import structlog
 
 from cluster.api import Applied, Member, Outcome
+from cluster.engine import Timing
 from cluster.log import ReplicatedLog
-from cluster.net.tcp import TcpNetwork
+from cluster.network import TcpNetwork
 from cluster.options import Options
-from cluster.raft.engine import Timing
 from tests import chance
 from tests.cluster.member.machines import Appends
 from tests.cluster.storage.memory_disk import MemoryDisk

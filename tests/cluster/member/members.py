@@ -9,10 +9,10 @@ from typing import Any
 
 import trustme
 
-from cluster.net.tcp import TcpNetwork, TlsContexts
+from cluster.engine import Timing
 from cluster.net.transport import Frame, Identity, Transport, TransportLimits
+from cluster.network import TcpNetwork, TlsContexts
 from cluster.ports import Network
-from cluster.raft.engine import Timing
 from tests import chance
 
 QUICK = TransportLimits(keep_alive=0.05, dead_after=0.2, handshake_timeout=1.0, reconnect_min=0.01, reconnect_max=0.1)

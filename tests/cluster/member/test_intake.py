@@ -8,11 +8,11 @@ from collections.abc import AsyncIterator, Callable
 import pytest
 
 from cluster.api import Applied, Unknown
+from cluster.engine import Timing
 from cluster.log import ReplicatedLog
 from cluster.member.intake import MAX_ENTRY_BYTES
 from cluster.member.sessions import opening, proposal
 from cluster.net.frames import Frame, FrameError
-from cluster.raft.engine import Timing
 from tests.cluster.member.group import Members
 from tests.process.agents import until
 

@@ -11,10 +11,10 @@ import msgpack
 import pytest
 
 from cluster.api import Applied, Barrier, LogError, Member, NoLeader, NotApplied, ReadMode, Role, Unknown
+from cluster.engine import CONFIGURATION, Timing
 from cluster.member.applier import MARK_EVERY, Applier, StateDiverged
 from cluster.member.intake import MAX_ENTRY_ITEMS
 from cluster.member.sessions import ReplicatedState
-from cluster.raft.engine import CONFIGURATION, Timing
 from cluster.raft.membership import Configuration
 from tests.cluster.member.group import Members, later, running
 from tests.cluster.member.machines import Appends

@@ -10,8 +10,8 @@ from typing import cast
 import pytest
 
 from cluster.api import Member
+from cluster.engine import Engine
 from cluster.member.lost_logs import WENT_BACK, Extent, HandshakeMeta, LostLogs, read
-from cluster.raft.engine import Engine
 from cluster.raft.membership import Configuration
 from cluster.raft.messages import Frame
 from cluster.raft.storage import SafetyViolation

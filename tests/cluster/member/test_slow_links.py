@@ -12,11 +12,11 @@ import msgpack
 import pytest
 
 from cluster.api import Applied, ReadMode
+from cluster.engine import BATCH, WINDOW, Timing
 from cluster.log import ReplicatedLog
 from cluster.member.member import LocalMember
 from cluster.member.snapshots import Sending
 from cluster.net.frames import Frame
-from cluster.raft.engine import BATCH, WINDOW, Timing
 from cluster.storage.snapshots import SnapshotMeta
 from tests.cluster.member.group import Members, later
 from tests.cluster.raft.engines import Conversation, entry

@@ -15,8 +15,8 @@ from cluster.api import Member as Named
 from cluster.log import ReplicatedLog
 from cluster.member import sessions
 from cluster.net.outsiders import MOST_OUTSIDERS, Vouched, claimed, refusal_counts, removal_counts
-from cluster.net.tcp import TcpNetwork
 from cluster.net.transport import Frame, Identity, Transport
+from cluster.network import TcpNetwork
 from cluster.raft.membership import Configuration, Configurations
 from tests import chance
 from tests.cluster.member.group import LOG, STEADY, Members, later

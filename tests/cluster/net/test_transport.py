@@ -12,8 +12,8 @@ import trustme
 import uvloop
 
 from cluster.net.frames import FrameError
-from cluster.net.tcp import TcpNetwork
 from cluster.net.transport import TransportLimits
+from cluster.network import TcpNetwork
 from cluster.ports import Listener, Stream
 from tests.cluster.member.members import (
     QUICK,

@@ -8,7 +8,7 @@ from operator import attrgetter
 from random import Random
 
 from cluster.api import Member
-from cluster.raft.engine import BATCH, CONFIGURATION, Engine, Message, Timing
+from cluster.engine import BATCH, CONFIGURATION, Engine, Message, Timing
 from cluster.raft.membership import Configuration, Configurations
 from cluster.raft.storage import LogStorage
 from tests.cluster.raft.memory_log import MemoryLog

@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.api import Member
-from cluster.raft.engine import CONFIGURATION
+from cluster.engine import CONFIGURATION
 from tests.cluster.raft.engines import TIMING, Conversation, entry
 
 

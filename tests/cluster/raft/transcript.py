@@ -29,8 +29,8 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from cluster.api import Member
+from cluster.engine import BATCH, CONFIGURATION, NO_OP, Engine, Message
 from cluster.raft import messages
-from cluster.raft.engine import BATCH, CONFIGURATION, NO_OP, Engine, Message
 from cluster.raft.membership import Configuration, Configurations
 from cluster.raft.storage import LogStorage
 from tests.cluster.raft.engines import Conversation, entry

@@ -8,13 +8,13 @@ from random import Random
 
 import pytest
 
+from cluster.sealing import Keyring, NotSealed
 from cluster.storage.first_sealing import seal_directory
 from cluster.storage.identity import owner
 from cluster.storage.journal import Journal, JournalDamaged, JournalError
 from cluster.storage.records import HEAD_BYTES, PREAMBLE_BYTES, Kind, Record, encode, encode_vote, scan, seed_of
 from cluster.storage.replay import list_segments, read_header, segment_file
 from cluster.storage.sealed_disk import SealedDisk
-from cluster.storage.sealing import Keyring, NotSealed
 from cluster.storage.snapshots import SnapshotMeta, SnapshotStore
 from cluster.tools.inspect import verify
 from tests.cluster.storage.memory_disk import MemoryDisk, PowerCut

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from cluster.disk import RealDisk
 from cluster.raft.storage import Entry
-from cluster.storage.disk import RealDisk
 from cluster.storage.journal import Journal, JournalError, JournalFailed
 from cluster.storage.records import MAX_DATA_BYTES
 from cluster.storage.replay import segment_file
@@ -291,7 +291,7 @@ async def test_a_segment_size_that_cannot_work_is_refused() -> None:
 
 def test_a_process_that_was_killed_leaves_nothing_to_cut(tmp_path: Path) -> None:
     program = (
-        "import asyncio, sys; from cluster.storage.disk import RealDisk; from cluster.storage.journal import Journal\n"
+        "import asyncio, sys; from cluster.disk import RealDisk; from cluster.storage.journal import Journal\n"
         "async def main():\n"
         "    journal = Journal.open(RealDisk(sys.argv[1]))\n"
         "    while True:\n"

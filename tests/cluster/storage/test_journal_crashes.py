@@ -12,8 +12,8 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from cluster.sealing import Keyring
 from cluster.storage.journal import Journal, JournalDamaged, JournalFailed
-from cluster.storage.sealing import Keyring
 from tests.cluster.storage.memory_disk import MemoryDisk, PowerCut
 
 State = tuple[Any, ...]

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.storage.disk import RealDisk
+from cluster.disk import RealDisk
 from cluster.storage.snapshot_format import FORMAT_VERSION, Encoder
 from cluster.storage.snapshots import Incoming, SnapshotDamaged, SnapshotMeta, SnapshotStore
 from tests import chance

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from cluster.storage.disk import RealDisk
+from cluster.disk import RealDisk
+from cluster.sealing import Keyring
 from cluster.storage.first_sealing import seal_directory
 from cluster.storage.journal import Journal
 from cluster.storage.records import encode, seed_of
 from cluster.storage.replay import segment_file
 from cluster.storage.sealed_disk import MAGIC
-from cluster.storage.sealing import Keyring
 from cluster.tools.inspect import dump, verify
 from tests.cluster.storage.memory_disk import MemoryDisk
 

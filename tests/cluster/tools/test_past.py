@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.raft.engine import BATCH
+from cluster.engine import BATCH
+from cluster.sealing import Keyring, SealBroken
 from cluster.storage.journal import Journal
 from cluster.storage.kept import KeepingDisk
 from cluster.storage.records import Kind, encode, seed_of
 from cluster.storage.replay import segment_file
-from cluster.storage.sealing import Keyring, SealBroken
 from cluster.tools.point_in_time import batches, reaches
 from tests.cluster.storage.journals import filled, open_journal, segments, until
 from tests.cluster.storage.memory_disk import MemoryDisk

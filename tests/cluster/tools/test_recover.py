@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from cluster.api import LogError
-from cluster.storage.sealing import Keyring
+from cluster.sealing import Keyring
 from cluster.tools.recover import plan, recover
 from tests.cluster.member.group import Members
 from tests.cluster.storage.memory_disk import MemoryDisk

@@ -16,11 +16,11 @@ from tests.http.conftest import SETTINGS, Api, serve
 from tests.http.registry import InProcessRegistry
 from tests.http.wire.helpers import GET, Connected, all_of, answer, close, connect, contexts
 from tests.process.agents import until
-from volstore.api.operator.metrics import Figures, as_text, families
 from volstore.api.routes import api_server
 from volstore.http.limits.capacity import Admission, Ticket, TurnedAway
 from volstore.http.limits.table import CLIENT_CONNECTIONS
 from volstore.http.server.settings import HttpSettings
+from volstore.metrics import Figures, as_text, families
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from volstore.server.config.config import AgentConfig, load
+from volstore.agent.config import AgentConfig, load
 
 
 def configured(

@@ -5,10 +5,10 @@ from types import SimpleNamespace
 import pytest
 
 from tests.server.config.helpers import configured
+from volstore.agent.settings import BY_NAME, TABLE
 from volstore.api.operator.safeguards import differences
 from volstore.formats.toml import toml
 from volstore.server.config.safeguards import HANDED_ON, NOT_HANDED_ON, SET_BY_SETUP, handover
-from volstore.server.config.settings import BY_NAME, TABLE
 
 _UNLIKE_ANY_DEFAULT = {
     "audit_file": "audit.jsonl",

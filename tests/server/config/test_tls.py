@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from structlog.testing import capture_logs
 
-from volstore.server.config import config
+from volstore.agent import config
 from volstore.server.config.tls import Tls, TlsError, TlsFiles, load_tls, tls_of
 from volstore.tls.certificates import CertificateError, Role, create_authority, create_certificate
 from volstore.tls.revocation import Revocations, revoke

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.storage.sealing import Keyring
+from cluster.sealing import Keyring
 from tests import chance
 from tests.core.machine import Machine
 from tests.http.registry import SERVER, InProcessRegistry

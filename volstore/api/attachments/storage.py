@@ -14,7 +14,6 @@ from prometheus_client.core import Metric
 from volstore.api.attachments.copies import note_pool
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import View, encode
-from volstore.api.operator.metrics import gauge, gauges
 from volstore.core.state import State
 from volstore.core.usage.problems import DISK_GONE, STORAGE_FAULT, of_storages
 from volstore.core.usage.storage_board import NEARLY_FULL, Contents, Limit, Report, StorageBoard
@@ -33,6 +32,7 @@ from volstore.core.usage.storages import (
 )
 from volstore.core.wording import node_name
 from volstore.http import toolkit as http
+from volstore.metrics import gauge, gauges
 
 MOST_PLUGINS = 64
 """A node agent has no more plugins than this, so the servers keep no more reports of one node."""

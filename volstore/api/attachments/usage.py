@@ -19,7 +19,6 @@ from prometheus_client.core import Metric
 
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import View, encode
-from volstore.api.operator.metrics import gauges
 from volstore.common.text import shortened
 from volstore.core.attachments.rows import Attachment, Condition
 from volstore.core.state import State
@@ -27,6 +26,7 @@ from volstore.core.usage.board import Board, Measured, Usage
 from volstore.core.usage.commands import ReportConditions, is_news
 from volstore.core.volumes.rows import Key
 from volstore.http import toolkit as http
+from volstore.metrics import gauges
 from volstore.protocol.messages import Count
 from volstore.protocol.reports import Measure
 

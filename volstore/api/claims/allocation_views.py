@@ -10,9 +10,9 @@ from collections.abc import Callable
 from operator import methodcaller
 from typing import Any, TypedDict
 
+from volstore.bexpr import schema as filter_schema
 from volstore.core.claims.rows import Allocation
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
-from volstore.formats.filter import schema as filter_schema
 
 
 class AllocationView(TypedDict):

@@ -17,10 +17,10 @@ from typing import Any, TypeVar, Union, get_args, get_origin
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from volstore import bexpr
+from volstore.bexpr import EvaluationError, Predicate, SyntaxFault
+from volstore.bexpr import schema as filter_schema
 from volstore.core.store.errors import ApiError
-from volstore.formats import filter
-from volstore.formats.filter import EvaluationError, Predicate, SyntaxFault
-from volstore.formats.filter import schema as filter_schema
 from volstore.http import toolkit as http
 
 T = TypeVar("T")
@@ -67,7 +67,7 @@ def compiled(text: str, schema: filter_schema.Record) -> Predicate:
 @lru_cache(KEPT)
 def _compiled(text: str, schema: filter_schema.Record) -> Predicate | SyntaxFault:
     try:
-        return filter.compile_filter(text, schema)
+        return bexpr.compile_filter(text, schema)
     except SyntaxFault as fault:
         return fault
 

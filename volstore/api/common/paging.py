@@ -16,8 +16,8 @@ from msgspec import Struct
 
 from volstore.api.common.filters import chosen, compiled
 from volstore.api.common.views import encode_into
+from volstore.bexpr.schema import Record
 from volstore.core.store.errors import ApiError
-from volstore.formats.filter.schema import Record
 from volstore.http import toolkit as http
 
 Row = TypeVar("Row")

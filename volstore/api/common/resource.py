@@ -16,12 +16,12 @@ from msgspec import Struct
 
 from volstore.api.common.paging import Order, answer, wanted
 from volstore.api.common.views import encode
+from volstore.bexpr.schema import Record
 from volstore.core.acl.callers import Rights
 from volstore.core.acl.rights import Acl
 from volstore.core.commands import Command
 from volstore.core.state import State
 from volstore.core.store.rows import Row, RowChanged
-from volstore.formats.filter.schema import Record
 from volstore.http import toolkit as http
 
 Found = TypeVar("Found", covariant=True)

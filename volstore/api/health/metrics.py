@@ -13,7 +13,6 @@ from collections.abc import Iterator
 from prometheus_client.core import Metric
 
 from volstore.api.health.checks import Seen, of_cluster
-from volstore.api.operator.metrics import counter, gauge, gauges
 from volstore.core.attachments.problems import (
     FAILURES,
     HOST_VOLUME_UNAVAILABLE,
@@ -52,6 +51,7 @@ from volstore.core.volume_backups.problems import (
     BACKUPS_INCONSISTENT,
 )
 from volstore.core.wording import host_name
+from volstore.metrics import counter, gauge, gauges
 
 _GAUGES = (
     (STORAGE_LEAKED, "storage_leaked", "Disks and snapshots that failed operations may have left behind"),

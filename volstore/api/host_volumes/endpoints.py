@@ -28,6 +28,7 @@ from volstore.api.common.resource import Events, Resource, Right, Search
 from volstore.api.common.schemas import CAPABILITY, FORCE, IDENTIFIER, NAME, TEXT_MAP
 from volstore.api.common.views import IndexView, View, encode
 from volstore.api.volumes.views import CapabilityView
+from volstore.bexpr.compiler import MOST_PATTERNS, MOST_STEPS_OF_ROW, BadPattern, compile_pattern
 from volstore.core.acl import callers
 from volstore.core.claims.rows import Allocation
 from volstore.core.host_volumes.commands import (
@@ -45,7 +46,6 @@ from volstore.core.store.errors import ApiError, Overloaded
 from volstore.core.store.rows import RowChanged
 from volstore.core.volumes.rows import Capability
 from volstore.core.wording import for_people
-from volstore.formats.filter.compiler import MOST_PATTERNS, MOST_STEPS_OF_ROW, BadPattern, compile_pattern
 from volstore.http import toolkit as http
 
 # The part below has the views.

@@ -11,12 +11,12 @@ from typing import Any
 import structlog
 from msgspec import Struct
 
+from volstore.bexpr import EvaluationError, Predicate, SyntaxFault, compile_filter
+from volstore.bexpr.schema import STRING, Record, Sequence, Table
 from volstore.core.acl.commands import LONGEST_TOKEN_NAME
 from volstore.core.acl.methods import BIND_MANAGEMENT, BIND_ROLE
 from volstore.core.acl.rows import AuthMethod, BindingRule
 from volstore.core.acl.tables import Access
-from volstore.formats.filter import EvaluationError, Predicate, SyntaxFault, compile_filter
-from volstore.formats.filter.schema import STRING, Record, Sequence, Table
 from volstore.http import toolkit as http
 
 DEFAULT_NAME = "${auth_method_type}-${auth_method_name}"

@@ -15,10 +15,10 @@ from msgspec import UNSET, UnsetType
 from volstore.api.acl.views import go_time
 from volstore.api.common.filters import schema_of
 from volstore.api.common.views import ZERO_TIME, View
+from volstore.bexpr import schema as filter_schema
 from volstore.core.nodes.rows import Drain, Fingerprint, LastDrain, Node, ReportedNode, SeenVolume, full, reported
 from volstore.core.state import State
 from volstore.core.volumes.rows import Topology
-from volstore.formats.filter import schema as filter_schema
 
 TopologyView = dict[str, Any]
 """A topology is shown as it was given: either as `{"Segments": {…}}`, or as a flat map."""

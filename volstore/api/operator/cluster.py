@@ -11,15 +11,14 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 from prometheus_client.core import Metric
-from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
 from volstore.api.common.schemas import NODE_ID, SERVER_ID, TYPE
 from volstore.api.common.views import View, encode
-from volstore.api.operator.metrics import as_json, as_text
 from volstore.core.acl.callers import Rights
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError, NoLeader
 from volstore.http import toolkit as http
+from volstore.metrics import CONTENT_TYPE_LATEST, as_json, as_text
 
 
 class MemberView(View):

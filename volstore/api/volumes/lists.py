@@ -27,6 +27,7 @@ from volstore.api.common.paging import RENDERED, SORTED, in_order, itself, rende
 from volstore.api.common.views import ZERO_TIME, View
 from volstore.api.nodes.views import TopologyView, topology_view
 from volstore.api.volumes import views
+from volstore.bexpr.schema import STRING, Getter, Nullable, Record, Schema
 from volstore.core.claims.counts import size
 from volstore.core.nodes.rows import Plugin, shows_controller
 from volstore.core.state import State
@@ -34,7 +35,6 @@ from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume, dates, shown_modes
-from volstore.formats.filter.schema import STRING, Getter, Nullable, Record, Schema
 from volstore.http import toolkit as http
 
 TAKEN = 2000

@@ -311,8 +311,8 @@ def recover(directory: Path, key_file: Path | None, raft_advertise: str | None, 
     `volstore journal verify`, the highest entry term, then the highest last index. The others must never run again with
     their old data.
     """
+    from volstore.agent import settings
     from volstore.server import offline
-    from volstore.server.config import settings
 
     try:
         address = "" if raft_advertise is None else settings.reachable(raft_advertise)

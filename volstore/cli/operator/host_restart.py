@@ -16,11 +16,11 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 
 from volstore import shipped
+from volstore.agent.config import ConfigError, load
 from volstore.cli.operator.health import refuse_the_first_release, risk_of_restarting, started_at
 from volstore.cli_common.output import Failed, complain, echo
 from volstore.client import ClientError, Connection, SyncClient, segment
 from volstore.common.text_files import Unreadable, read_text
-from volstore.server.config.config import ConfigError, load
 from volstore.setup.machine import Machine
 from volstore.setup.members import without
 from volstore.setup.services import Service, Systemd, output_of, program_for_units

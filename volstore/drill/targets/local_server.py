@@ -12,10 +12,10 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from volstore.agent.config import SETUP_RAFT_MULTIPLIER
+from volstore.agent.settings import BY_NAME
 from volstore.drill.targets.target import TargetError, TargetServer
 from volstore.formats.toml import toml
-from volstore.server.config.config import SETUP_RAFT_MULTIPLIER
-from volstore.server.config.settings import BY_NAME
 
 STOP_WITHIN = 30.0
 """After SIGTERM a server must hand over its leadership and end within this many seconds."""

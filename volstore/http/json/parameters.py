@@ -8,10 +8,10 @@ from urllib.parse import parse_qsl
 
 from msgspec import Struct, field
 
+from volstore.bexpr.literals import Unconvertible, parse_bool
 from volstore.common.units import parse_duration
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.store.errors import ApiError
-from volstore.formats.filter.literals import Unconvertible, parse_bool
 from volstore.http.json.schema import printable
 
 WAIT_DEFAULT = 300.0

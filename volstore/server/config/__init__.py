@@ -1,1 +1,1 @@
-"""A server's settings, keys and certificates."""
+"""What a server makes of its configuration: its keys, its certificates, and the options of its parts."""

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import structlog
 
-from cluster.storage.sealing import KEY_BYTES, Keyring, key_id_of, key_name
+from cluster.sealing import KEY_BYTES, Keyring, key_id_of, key_name
+from volstore.agent.settings import KEYS_VARIABLE
 from volstore.common.private_files import create_private, replace_private
 from volstore.common.text import bare_token
 from volstore.common.text_files import Unreadable, read_text
-from volstore.server.config.settings import KEYS_VARIABLE
 
 _HEADER = (
     "# Keys of volstore: the first encrypts, the others only decrypt what they encrypted before. Secret.\n"

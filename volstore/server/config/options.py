@@ -6,15 +6,15 @@ from functools import partial
 from importlib.metadata import version
 
 from cluster.api import Member as LogMember
+from cluster.engine import Timing
 from cluster.options import Options
-from cluster.raft.engine import Timing
-from cluster.storage.sealing import Keyring
+from cluster.sealing import Keyring
+from volstore.agent.config import AgentConfig, Server
 from volstore.backup.token_secrets import TokenSecrets
 from volstore.common.text import host_and_port
 from volstore.core.store.levels import LEVEL, META, too_old
 from volstore.http.server.members import MembersClient
 from volstore.http.server.settings import HttpSettings
-from volstore.server.config.config import AgentConfig, Server
 from volstore.server.config.keys import BOOTSTRAP_RESET_FILE, reset_text
 from volstore.server.leader.quorum import this_machine
 

@@ -14,14 +14,14 @@ from typing import Any
 
 import msgspec
 
+from volstore.agent.config import RAFT_TIMES, AgentConfig, multiplied_times
+from volstore.agent.settings import BY_NAME, KEYS_VARIABLE, TABLE
 from volstore.api.joining import Handover
 from volstore.api.operator.cluster_admin import ServerStatus
 from volstore.api.operator.safeguards import SET, states_of
 from volstore.backup.destinations import S3, has_s3_variables
 from volstore.common.units import format_duration
-from volstore.server.config.config import RAFT_TIMES, AgentConfig, multiplied_times
 from volstore.server.config.keys import KeysError, backup_keys, keys_text
-from volstore.server.config.settings import BY_NAME, KEYS_VARIABLE, TABLE
 from volstore.server.config.tls import Tls
 
 _SWITCHES = ("acl_enabled", "audit_enforce", "metrics_require_token", "tls_verify_https_client")

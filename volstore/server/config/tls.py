@@ -13,9 +13,9 @@ from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 from msgspec import Struct
 
-from cluster.net.tcp import TlsContexts
+from cluster.network import TlsContexts
+from volstore.agent.config import AgentConfig
 from volstore.http.server.members import MembersClient
-from volstore.server.config.config import AgentConfig
 from volstore.tls import certificates
 from volstore.tls.authority import Authority
 from volstore.tls.revocation import CertificateId, Revocations, id_of, read_revoked

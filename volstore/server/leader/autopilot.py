@@ -9,10 +9,10 @@ from collections.abc import Awaitable, Callable, Sequence
 import structlog
 
 from cluster.api import MemberStatus
+from volstore.agent.settings import is_loopback, reachable
 from volstore.common.text import host_and_port
 from volstore.core.store.errors import ApiError
 from volstore.http.server.registry import LeadershipMoved
-from volstore.server.config.settings import is_loopback, reachable
 
 _FEWEST = 3
 """A dead voter is removed only if at least so many voters remain. In a smaller cluster the removal would make nothing

@@ -21,8 +21,8 @@ import structlog
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
 from msgspec.structs import replace
 
+from cluster.sealing import KEY_BYTES, Keyring, key_id_of, key_name
 from cluster.storage.records import NONCE_BYTES
-from cluster.storage.sealing import KEY_BYTES, Keyring, key_id_of, key_name
 from volstore.common.quorum import majority
 from volstore.core.acl.commands import PutClusterKeys
 from volstore.core.acl.rows import ClusterKeys, KeyHolder

@@ -11,9 +11,9 @@ from typing import Any, NamedTuple
 
 import re2
 
-from volstore.formats.filter import parser
-from volstore.formats.filter.literals import COERCIONS, Unconvertible, quote
-from volstore.formats.filter.schema import (
+from volstore.bexpr import parser
+from volstore.bexpr.literals import COERCIONS, Unconvertible, quote
+from volstore.bexpr.schema import (
     DYNAMIC,
     INT,
     STRING,

@@ -9,10 +9,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from cluster.api import Applied, LogError
+from cluster.sealing import Keyring, key_id_of, key_name
 from cluster.storage.first_sealing import seal_directory
 from cluster.storage.journal import Journal, JournalError
 from cluster.storage.sealed_disk import BLOCK_BYTES, SealedDisk
-from cluster.storage.sealing import Keyring, key_id_of, key_name
 from cluster.storage.snapshots import SnapshotDamaged, SnapshotMeta, SnapshotStore
 from cluster.tools import inspect
 from tests.cluster.member.group import Members, running

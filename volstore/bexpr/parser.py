@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 from msgspec import Struct
 
-from volstore.formats.filter.literals import unquote
+from volstore.bexpr.literals import unquote
 
 # The syntax tree of a filter expression.
 

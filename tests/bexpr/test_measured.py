@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from volstore.formats.filter import EvaluationError, SyntaxFault, compile_filter
-from volstore.formats.filter.schema import (
+from volstore.bexpr import EvaluationError, SyntaxFault, compile_filter
+from volstore.bexpr.schema import (
     BOOL,
     DYNAMIC,
     INT,

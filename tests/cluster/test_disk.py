@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
+from cluster.disk import RealDisk
 from cluster.ports import Disk
-from cluster.storage.disk import RealDisk
 from tests.cluster.storage.memory_disk import MemoryDisk
 
 
@@ -130,7 +130,7 @@ def test_no_name_leads_out_of_the_data_directory(tmp_path: Path, name: str) -> N
 
 def test_the_lock_holds_against_another_process_and_names_its_holder(tmp_path: Path) -> None:
     program = (
-        "import sys; from cluster.storage.disk import RealDisk; disk = RealDisk(sys.argv[1]); disk.lock();"
+        "import sys; from cluster.disk import RealDisk; disk = RealDisk(sys.argv[1]); disk.lock();"
         "print('locked', flush=True); sys.stdin.read()"
     )
     command = [sys.executable, "-c", program, str(tmp_path)]
@@ -166,7 +166,7 @@ def test_a_look_at_a_directory_leaves_no_trace(tmp_path: Path) -> None:
 def test_a_write_that_the_disk_takes_in_part_is_an_error(tmp_path: Path) -> None:
     """A limit on the file's size stands for the full disk: the kernel first takes what fits."""
     program = (
-        "import resource, signal, sys; from cluster.storage.disk import RealDisk\n"
+        "import resource, signal, sys; from cluster.disk import RealDisk\n"
         "signal.signal(signal.SIGXFSZ, signal.SIG_IGN)\n"
         "disk = RealDisk(sys.argv[1])\n"
         "file = disk.open('a', create=True)\n"
@@ -202,7 +202,7 @@ def test_a_log_is_longer_than_its_content_while_it_is_open(tmp_path: Path) -> No
 
 def test_a_log_takes_what_room_there_is_when_none_is_left_ahead(tmp_path: Path) -> None:
     program = (
-        "import errno, os, sys; from cluster.storage.disk import RealDisk\n"
+        "import errno, os, sys; from cluster.disk import RealDisk\n"
         "disk = RealDisk(sys.argv[1]); disk.make_folder('journal')\n"
         "file = disk.open('journal/log', create=True)\n"
         "real = os.pwrite\n"

@@ -9,9 +9,11 @@ from typing import Any
 import pytest
 
 from tests.server.config.helpers import configured
+from volstore.agent.config import ConfigError, Server, load
+from volstore.agent.settings import SETTINGS, TABLE
 from volstore.common.text import host_and_port
-from volstore.server.config.config import ConfigError, Server, load
-from volstore.server.config.settings import SETTINGS, TABLE
+
+pytestmark = pytest.mark.usefixtures("clean_surroundings")
 
 
 def test_defaults_suit_a_node_alone() -> None:

@@ -13,7 +13,7 @@ import pytest
 import trustme
 import uvloop
 
-from cluster.net.tcp import TcpNetwork, TlsContexts
+from cluster.network import TcpNetwork, TlsContexts
 from cluster.ports import Listener, Stream
 from tests.cluster.member.members import RecordedLog, Witness, contexts
 

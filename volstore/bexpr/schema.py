@@ -10,8 +10,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from volstore.formats.filter.literals import Unconvertible, parse_int, quote
-from volstore.formats.filter.parser import EvaluationError
+from volstore.bexpr.literals import Unconvertible, parse_int, quote
+from volstore.bexpr.parser import EvaluationError
 
 Getter = Callable[[Any], Any]
 

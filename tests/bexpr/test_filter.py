@@ -15,11 +15,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from volstore.formats.filter import EvaluationError, FilterError, SyntaxFault, compile_filter, compiler, parse
-from volstore.formats.filter.compiler import MOST_PATTERNS, MOST_STEPS_OF_ROW
-from volstore.formats.filter.literals import Unconvertible, parse_float, parse_int, parse_uint, quote, unquote
-from volstore.formats.filter.parser import DEEPEST, LONGEST, And, Match, Or
-from volstore.formats.filter.schema import (
+from volstore.bexpr import EvaluationError, FilterError, SyntaxFault, compile_filter, compiler, parse
+from volstore.bexpr.compiler import MOST_PATTERNS, MOST_STEPS_OF_ROW
+from volstore.bexpr.literals import Unconvertible, parse_float, parse_int, parse_uint, quote, unquote
+from volstore.bexpr.parser import DEEPEST, LONGEST, And, Match, Or
+from volstore.bexpr.schema import (
     BOOL,
     DYNAMIC,
     INT,

@@ -1,6 +1,0 @@
-"""Nomad's filter expressions (go-bexpr): parses them, and compiles them to tests of rows. Pure."""
-
-from volstore.formats.filter.compiler import Predicate, compile_filter
-from volstore.formats.filter.parser import EvaluationError, FilterError, SyntaxFault, parse
-
-__all__ = ["EvaluationError", "FilterError", "Predicate", "SyntaxFault", "compile_filter", "parse"]
