@@ -35,7 +35,7 @@ class Certificates:
     def flags(self, name: str) -> list[str]:
         own = self.server(name)
         return [
-            "--tls-ca-file",
+            "--ca-cert",
             str(self.authority),
             "--tls-cert-file",
             str(own.certificate),

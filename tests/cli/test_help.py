@@ -131,7 +131,7 @@ def test_no_help_of_a_taught_command_names_a_second_name() -> None:
         ("volume snapshot rm", "volume snapshot delete"),
         ("node rm", "node remove"),
         ("node ls", "node status"),
-        ("health", "operator health"),
+        ("info", "status"),
         ("operator backup inspect", "operator backup inspect"),
     ],
 )
@@ -146,7 +146,12 @@ async def test_the_habits_of_docker_lead_to_the_command(typed: str, meant: str, 
         ("volume lsit", "volume status"),
         ("volume mvoe", "volume move"),
         ("volumes", "volume"),
+        ("health", "operator health"),
         ("helth", "operator health"),
+        ("apply", "volume apply"),
+        ("umount", "unmount"),
+        ("volume show", "volume status"),
+        ("acl token status", "acl token info"),
         ("snapshot", "volume snapshot"),
         ("fence", "node fence"),
         ("volume xyz", ""),
@@ -194,18 +199,17 @@ async def test_the_version_is_told_by_a_flag_too(cli: Cli) -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "shown", "older"),
+    ("words", "shown", "nomads"),
     [
-        ("mount", "--access-mode", "--mode"),
-        ("mount", "--attachment-mode", "--attachment"),
         ("operator api", "--dry-run", "--dryrun"),
-        ("volume status", "--plugin", "--plugin-id"),
+        ("server members", "--verbose", "--detailed"),
+        ("ui", "--show", "--show-url"),
     ],
 )
-def test_help_shows_one_name_of_an_option_and_the_older_one_stays(words: str, shown: str, older: str) -> None:
+def test_help_shows_one_name_of_an_option_and_nomads_name_works_too(words: str, shown: str, nomads: str) -> None:
     command, context = ALL[words]
-    assert [shown, older] in [parameter.opts for parameter in command.params]
-    assert {shown, older} & set(command.get_help(context).split()) == {shown}
+    assert [shown, nomads] in [parameter.opts for parameter in command.params]
+    assert {shown, nomads} & set(command.get_help(context).split()) == {shown}
 
 
 async def test_long_lists_of_commands_are_grouped_whole(cli: Cli) -> None:

@@ -306,17 +306,10 @@ async def test_completion_without_a_server_offers_nothing_and_says_nothing() -> 
         ("node list", "node status"),
         ("plugin list", "plugin status"),
         ("namespace ls", "namespace list"),
-        ("namespace info default", "namespace status default"),
-        ("node pool status default", "node pool info default"),
+        ("node pool inspect default", "node pool info default"),
     ],
 )
 async def test_the_words_that_people_type_are_taken(registries, monkeypatch, cli, typed, meant):
     monkeypatch.setenv("VOLSTORE_ADDR", (await registries())[1])
     one, other = await cli(*typed.split()), await cli(*meant.split())
     assert (one.code, one.stdout, one.stderr) == (0, other.stdout, other.stderr)
-
-
-async def test_help_shows_one_name_of_an_option_and_takes_the_other(cli):
-    shown = (await cli("tls", "revoke", "--help")).stdout
-    assert ("--ca-cert FILE" in shown, "--ca " in shown or "--ca," in shown) == (True, False)
-    assert "gone.pem" in (await cli("tls", "cert", "create", "--cli", "--ca", "gone.pem")).stderr

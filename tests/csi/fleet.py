@@ -78,7 +78,7 @@ class Host:
         return forked.start(program, [argument], output, output)
 
     def start_agent(self, *more: str, urls: tuple[str, ...] = ()) -> None:
-        servers = [flag for url in urls or [one.url for one in self.fleet.servers] for flag in ("--server", url)]
+        servers = [flag for url in urls or [one.url for one in self.fleet.servers] for flag in ("--address", url)]
         with self.log.open("ab") as log:
             flags = [
                 *servers,

@@ -31,7 +31,7 @@ def test_with_tls_and_access_control_a_node_needs_a_token_once_and_a_policy_to_m
 
             host = fleet.host("h1")
             host.start_driver()
-            host.start_agent("--ca-file", str(ca), "--token-file", str(file))
+            host.start_agent("--ca-cert", str(ca), "--token-file", str(file))
             host.ready()
             executes = f"csi.{PLUGIN}.controller_calls"
             assert executes not in fleet.node(host.id)["Attributes"]  # it would get the volumes' secrets
@@ -39,7 +39,7 @@ def test_with_tls_and_access_control_a_node_needs_a_token_once_and_a_policy_to_m
             fleet.ask("PUT", f"/v1/acl/policy/{name}", {"Name": name, "Rules": controls})
             file.unlink()
             host.kill_agent()  # from now on its own secret is enough
-            host.start_agent("--ca-file", str(ca))
+            host.start_agent("--ca-cert", str(ca))
             host.ready()
             fleet.volume()
             code, _, err = host.run("mount", "--wait", "0s", "db1", str(host.user / "db1"))

@@ -72,7 +72,7 @@ def short_path() -> Iterator[Path]:
 def test_an_idle_agent_is_small(short_path: Path) -> None:
     socket, said = short_path / "node.sock", short_path / "said"
     places = ("--state-dir", short_path / "state", "--base-dir", short_path / "csi", "--socket", socket)
-    command = [sys.executable, "-m", "volstore", "node", "run", *map(str, places), "--server", "http://127.0.0.1:1"]
+    command = [sys.executable, "-m", "volstore", "node", "run", *map(str, places), "--address", "http://127.0.0.1:1"]
     with said.open("w") as stderr, subprocess.Popen(command, stderr=stderr) as agent:
         try:
             until(lambda: socket.exists() or agent.poll() is not None, "it serves")

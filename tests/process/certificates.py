@@ -44,6 +44,6 @@ def secured(folder: Path, count: int, ca: Path) -> Iterator[list[Agent]]:
             issue(ca, Role.SERVER, node.name, own)
             shutil.copy(ca, own / "ca.pem")
             node.scheme = "https"
-            node.flags = [*node.flags, "--tls-ca-file", f"{own}/ca.pem"]
+            node.flags = [*node.flags, "--ca-cert", f"{own}/ca.pem"]
             node.flags += ["--tls-cert-file", f"{own}/cert.pem", "--tls-key-file", f"{own}/key.pem"]
         yield nodes

@@ -54,7 +54,7 @@ class LiveNode:
         self.stop()
         agent = f"node run --name h1 --plugin dir={self.folder}/csi.sock {self.socket}"
         agent += "".join(f" --{name}-dir {self.folder}/{name}" for name in ("state", "base", "device"))
-        agent += "".join(f" --server {address}" for address in self.addresses)
+        agent += "".join(f" --address {address}" for address in self.addresses)
         if self.token:
             (self.folder / "token").write_text(self.token)
             agent += f" --token-file {self.folder}/token"

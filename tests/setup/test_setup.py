@@ -192,7 +192,7 @@ def check_replacing_the_authority(site):
     new, own = site.folder / "new", site.folder / "s2"
     certificate, log = own / "tls/server.pem", own / "volstore.log"
     site.done("tls", "ca", "create", "--dir", new)
-    files = ("--ca", new / "ca.pem", "--ca-key", new / "ca-key.pem", "--public-key", certificate)
+    files = ("--ca-cert", new / "ca.pem", "--ca-key", new / "ca-key.pem", "--public-key", certificate)
     site.done("tls", "cert", "create", "--server", "--name", "s2", *files, "--dir", new / "not/yet")
     old, serial = certificate.read_bytes(), served(site, "s2")
     renewed = (new / "not/yet/server-s2.pem").read_bytes()

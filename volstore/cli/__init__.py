@@ -36,7 +36,6 @@ _COMMANDS = {
         "volume": "volstore.cli.volumes.commands:volume",
         "service": "volstore.cli.services:service",
         "class": "volstore.cli.classes:classes",
-        "apply": "volstore.cli.volumes.apply:apply",
         "import": "volstore.cli.nomad.commands:imports",
         "namespace": "volstore.cli.namespaces:namespace",
         "plugin": "volstore.cli.nodes.plugins:plugin",

@@ -27,8 +27,10 @@ from volstore.cli_common.names import (
     INSTEAD_OF_FLAGS,
     SAME_AS,
     SECOND_NAMES,
+    SHOWING,
     SUMMARIES,
     SYNONYMS,
+    FirstScreen,
 )
 from volstore.cli_common.output import FORMS, Failed, complain, echo, read_form, show_warnings
 from volstore.client import ClientError, Connection, SyncClient, from_environment
@@ -87,7 +89,7 @@ class SingleDash(click.Command):
     """A command that accepts `-json` and `-address=x` for `--json` and `--address=x`, as Nomad's commands do.
 
     Its help ends with its `examples`, and `tests/cli/test_help.py` checks that each of them would be accepted. The help
-    shows only the first long name of an option, because further names exist only for earlier releases or for Nomad.
+    shows only the first long name of an option, because further names are those of Nomad's flags.
     `sections` maps an option's name to the title under which the help shows it.
     """
 
@@ -295,7 +297,7 @@ class Commands(SingleDash, click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         try:
-            return super().resolve_command(ctx, [*self._meant(ctx, args[0]), *args[1:]])
+            return super().resolve_command(ctx, [self._meant(ctx, args[0]), *args[1:]])
         except click.UsageError:
             unknown = f"No such command {args[0]!r}"
             if instead := INSTEAD.get(_words(ctx, args[0])) or INSTEAD.get(_words(ctx, *args[:2])):
@@ -304,14 +306,14 @@ class Commands(SingleDash, click.Group):
             hint = f" Did you mean `{ctx.command_path} {nearest}`?" if nearest else ""
             raise click.UsageError(f"{unknown}.{hint}", ctx) from None
 
-    def _meant(self, ctx: click.Context, word: str) -> list[str]:
-        """Return the words of the command that `word` stands for, or only `word` if it stands for none."""
+    def _meant(self, ctx: click.Context, word: str) -> str:
+        """Return the name of the command that `word` stands for, or `word` itself if it stands for none."""
         for synonym in (word, *SYNONYMS.get(word, ())):
             if same := SAME_AS.get(_words(ctx, synonym)):
-                return same.split()
+                return same
             if self.get_command(ctx, synonym) is not None:
-                return [synonym]
-        return [word]
+                return synonym
+        return word
 
     def _nearest(self, ctx: click.Context, word: str) -> str:
         """Find the command whose name is most like `word`, or return "". The daily commands of subgroups count too,
@@ -319,10 +321,14 @@ class Commands(SingleDash, click.Group):
         # This is imported here, because only a mistyped command needs it.
         from difflib import get_close_matches
 
-        known = {name: name for name in self.taught(ctx)}
+        own_screen = FIRST_SCREENS.get(_words(ctx), FirstScreen((), {}))
+        known = {name.split()[-1]: name for names in own_screen.titles.values() for name in names}
         for typed in ("inspect", *(key.rpartition(" ")[2] for key in SAME_AS)):
-            if (words := self._meant(ctx, typed)) != [typed]:
-                known[typed] = " ".join(words)
+            if (meant := self._meant(ctx, typed)) != typed:
+                known[typed] = meant
+        if "inspect" in known:
+            known |= dict.fromkeys(SHOWING, known["inspect"])
+        known |= {name: name for name in self.taught(ctx)}
         below = {
             name: f"{subgroup} {name}"
             for subgroup in reversed(self.taught(ctx))

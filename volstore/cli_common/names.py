@@ -1,7 +1,7 @@
 """Says which commands the help teaches, and which other words the command line understands.
 
-Each job has one name, which the help and the manual use. Second names keep working, because scripts and habits rely on
-them. The keys of the tables are the words that follow `volstore`.
+Each job has one name, which the help and the manual use. A job has a second name only if Nomad or Docker has that name,
+or if an installed helper calls it. The keys of the tables are the words that follow `volstore`.
 """
 
 from __future__ import annotations
@@ -82,37 +82,28 @@ of the command's own summary, and `tests/cli/test_start.py` compares the two."""
 
 SECOND_NAMES = {
     "agent-info": "operator health",
-    "apply": "volume apply",
     "namespace inspect": "namespace status",
     "node mount-helper": "mount",
     "node umount-helper": "unmount",
     "operator raft remove-peer": "server remove",
     "operator snapshot": "operator backup",
-    "volume kept": "volume bin",
 }
 """These commands do the job of another command, which the help teaches. No list of commands and no completion has
 them, and their own help names that other command."""
 
 SAME_AS = {
-    "health": "operator health",
+    "info": "status",
     "node list": "status",
-    "operator failover list": "status",
-    "operator raft list": "list-peers",
     "plugin list": "status",
-    "server list": "members",
-    "umount": "unmount",
     "volume list": "status",
     "volume remove": "delete",
 }
-"""People often type these words, which are no commands. The last word of each key stands for the words of its value."""
+"""Docker has these commands. The last word of each key stands for the word in its value."""
 
-_SHOWING = ("status", "info", "show")
-SYNONYMS: Mapping[str, Sequence[str]] = {
-    "ls": ("list",),
-    "rm": ("delete", "remove"),
-    **dict.fromkeys((*_SHOWING, "inspect"), _SHOWING),
-}
-"""In a group that has no command of this name, the word stands for the first of its synonyms that the group has."""
+SHOWING = ("status", "info", "show")
+SYNONYMS: Mapping[str, Sequence[str]] = {"ls": ("list",), "rm": ("delete", "remove"), "inspect": SHOWING}
+"""These are Docker's verbs. In a group that has no command of this name, the verb stands for the first of its
+synonyms that the group has."""
 
 
 # The tables below give alternatives for commands and flags that volstore doesn't have. Most of them are Nomad's.

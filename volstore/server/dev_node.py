@@ -88,7 +88,7 @@ class DevNode:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as told:
             told.bind("")  # Binding to "" lets the kernel choose a name.
             agent = await self._run(
-                *("node", "run", "--server", f"http://{address}", "--plugin", f"{PLUGIN_ID}={SOCKET}"),
+                *("node", "run", "--address", f"http://{address}", "--plugin", f"{PLUGIN_ID}={SOCKET}"),
                 *("--state-dir", str(DIRECTORY / "node")),
                 NOTIFY_SOCKET="@" + told.getsockname()[1:].decode(),
             )

@@ -202,7 +202,7 @@ async def test_a_full_volume_is_a_problem_also_in_a_pipe(url, cli, monkeypatch):
         "Servers",
     ]
     assert all(line in piped.stderr for line in lines)
-    assert (await cli("health")).code == 1
+    assert (await cli("operator", "health")).code == 1
 
 
 async def test_a_token_that_may_not_read_health_is_never_told_that_all_is_well(fleet, cli, monkeypatch):

@@ -46,7 +46,7 @@ async def test_a_new_kind_shows_in_every_view(weight, registries, cli, monkeypat
     registry.fsm.restore(list(fleet().fsm.capture().chunks()))
     is_problem = weight == problem.PROBLEM
 
-    health = json.loads((await cli("health", "--json")).stdout)
+    health = json.loads((await cli("operator", "health", "--json")).stdout)
     entry = health["Causes" if is_problem else "Notices"][-1]
     assert (entry["ID"], entry["Weight"]) == ("volume-tiny/default/v", weight)
     assert entry["Cure"] == "Run `volstore volume expand --size SIZE -- v`."
@@ -54,12 +54,12 @@ async def test_a_new_kind_shows_in_every_view(weight, registries, cli, monkeypat
 
     for on_terminal in (lambda: True, lambda: False):
         monkeypatch.setattr(overview, "on_terminal", on_terminal)
-        for command in ("health", "status", "volume status v"):
+        for command in ("operator health", "status", "volume status v"):
             shown = await cli(*command.split())
-            names_only_the_kind = command == "health" and not is_problem and not on_terminal()
+            names_only_the_kind = command == "operator health" and not is_problem and not on_terminal()
             for words in ["volume-tiny"] if names_only_the_kind else ["volume v is tiny", entry["Cure"]]:
                 assert words in shown.stdout + shown.stderr, command
-            assert shown.code == int(is_problem and command == "health"), command
+            assert shown.code == int(is_problem and command == "operator health"), command
 
     gauge = next(family for family in metrics.families(seen(registry.state)) if family.name == "volstore_problems")
     assert ({"kind": "volume-tiny", "weight": weight}, 1) in [(one.labels, one.value) for one in gauge.samples]

@@ -172,7 +172,7 @@ async def test_health_on_a_terminal_speaks_of_servers_and_of_the_registry(
     node: InProcessRegistry, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(overview, "on_terminal", lambda: True)
-    assert (await cli("health")).stdout.splitlines()[-3:] == [
+    assert (await cli("operator", "health")).stdout.splitlines()[-3:] == [
         "Registry backup  = none since the servers started",
         "",
         "No problems. The cluster can't survive the loss of a server.",
@@ -188,9 +188,9 @@ async def test_health_on_a_terminal_counts_causes_and_leaves_out_the_ids_of_node
     body["Causes"] = [{"Text": "host b is down", "Effects": [0, 1]}, {"Text": warning, "Effects": []}]
     for _ in range(2):
         server.will_answer("GET", "/v1/operator/health", json=body)
-    assert (await cli("health")).stderr == f"Warning: {warning}\n2 problems\n"
+    assert (await cli("operator", "health")).stderr == f"Warning: {warning}\n2 problems\n"
     monkeypatch.setattr(overview, "on_terminal", lambda: True)
-    assert (await cli("health")).stderr == "Warning: node a (up) is slow\n1 problem\n"
+    assert (await cli("operator", "health")).stderr == "Warning: node a (up) is slow\n1 problem\n"
 
 
 async def test_bad_health_is_exit_code_1_and_says_what(server: RecordedServer, cli: Cli) -> None:

@@ -143,12 +143,12 @@ def test_nothing_is_overwritten(cli: Cli) -> None:
         ),
         ("--server --name s1 --host server.EU.Volstore", "can't be requested"),
         ("--server --name s1 --days 0", "a certificate is valid for 1 to 36500 days, not 0"),
-        ("--server --name s1 --ca none.pem", "can't read none.pem: No such file"),
-        ("--server --name s1 --ca ca-key.pem", "ca-key.pem holds no certificate in PEM"),
+        ("--server --name s1 --ca-cert none.pem", "can't read none.pem: No such file"),
+        ("--server --name s1 --ca-cert ca-key.pem", "ca-key.pem holds no certificate in PEM"),
         ("--server --name s1 --ca-key ca.pem", "ca.pem holds no private key in PEM"),
         ("--server --name s1 --ca-key none.pem", "can't read none.pem"),
         ("--server --name s1 --ca-key other/ca-key.pem", "isn't the key of the authority in ca.pem"),
-        ("--server --name s1 --dir ca.pem/in --ca ca.pem --ca-key ca-key.pem", "can't make ca.pem/in"),
+        ("--server --name s1 --dir ca.pem/in --ca-cert ca.pem --ca-key ca-key.pem", "can't make ca.pem/in"),
     ],
 )
 @pytest.mark.usefixtures("authority")

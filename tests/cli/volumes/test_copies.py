@@ -50,10 +50,12 @@ async def test_every_status_shows_the_progress(serve, cli):
         assert "a: current; b: catching up, 40%" in (await cli(*command.split())).stdout
 
 
-@pytest.mark.parametrize("command", ["status", "health"])
+@pytest.mark.parametrize("command", ["status", "operator health"])
 async def test_a_dead_host_with_many_volumes_is_one_cause(serve, cli, command):
     serve(troubles.many_on_a_dead_host(50))
-    cause, effect = (line for line in lines(await cli(command)) if line.startswith(("*", "-")) and "notice" not in line)
+    cause, effect = (
+        line for line in lines(await cli(*command.split())) if line.startswith(("*", "-")) and "notice" not in line
+    )
     assert (cause, effect[:12]) == ("* host b is down", "- 50 volumes")
 
 

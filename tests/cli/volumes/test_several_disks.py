@@ -70,12 +70,11 @@ async def test_the_bin_lists_kept_volumes_and_spares_them(run, cli, cluster):
     assert (cluster.driver.disks, await run("bin list --kept")) == ({}, "")
 
 
-@pytest.mark.parametrize("verb", ["bin forget", "kept forget", "kept delete"])
-async def test_several_entries_go_at_once(run, verb):
+async def test_several_entries_go_at_once(run):
     for id in "ab":
         await run(f"create {id} --class plain")
         await run(f"deregister {id}")
-    assert "no volume nothing" in await run(f"{verb} a nothing b", code=1)
+    assert "no volume nothing" in await run("bin forget a nothing b", code=1)
     assert await run("bin list --kept") == ""
 
 

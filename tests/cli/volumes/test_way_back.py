@@ -38,11 +38,11 @@ async def test_a_kept_volume_is_listed_restored_deleted_or_forgotten(run, cluste
         await run(f"create {id} --class plain")
         await run(f"deregister {id}")
     assert "volstore volume restore -- a" in await run("create a --class plain", code=1)
-    assert [line.split()[0] for line in (await run("kept list")).splitlines()] == ["ID", "a", "b", "c"]
+    assert [line.split()[0] for line in (await run("bin list --kept")).splitlines()] == ["ID", "a", "b", "c"]
     assert 'under the ID "z"' in await run("restore a --as z")
-    await run("kept delete b")
-    await run("kept forget c")
-    assert (sorted(cluster.driver.disks), await run("kept list")) == (["pid-1", "pid-3"], "")
+    await run("bin empty --kept b")
+    await run("bin forget c")
+    assert (sorted(cluster.driver.disks), await run("bin list --kept")) == (["pid-1", "pid-3"], "")
 
 
 async def test_the_advice_for_a_kept_disk_destroys_no_other_disk_of_its_id(run, cluster):

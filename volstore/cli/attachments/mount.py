@@ -87,7 +87,6 @@ _wait = click.option(
 )
 @click.option(
     "--access-mode",
-    "--mode",
     "mode",
     default="",
     metavar="MODE",
@@ -95,7 +94,6 @@ _wait = click.option(
 )
 @click.option(
     "--attachment-mode",
-    "--attachment",
     "attachment",
     type=click.Choice(["file-system", "block-device"]),
     help="If the volume can be both.",

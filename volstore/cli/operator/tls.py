@@ -66,7 +66,6 @@ def cert() -> None:
 @click.option("--days", type=int, metavar="DAYS", default=365, help="Validity. [365]")
 @click.option(
     "--ca-cert",
-    "--ca",
     "authority",
     metavar="FILE",
     type=click.Path(path_type=Path),
@@ -129,7 +128,6 @@ def create_cert(
 @click.argument("certificates", metavar="CERTIFICATE...", nargs=-1, required=True)
 @click.option(
     "--ca-cert",
-    "--ca",
     "authority",
     metavar="FILE",
     type=click.Path(path_type=Path),

@@ -1,1 +1,1 @@
-"""`volstore volume` and `volstore apply`."""
+"""`volstore volume`."""

@@ -42,7 +42,6 @@ _MODULES = {
     "restore": "volstore.cli.volumes.kept:restore",
     "revert": "volstore.cli.volumes.kept:revert",
     "bin": "volstore.cli.volumes.kept:bin_group",
-    "kept": "volstore.cli.volumes.kept:kept_group",
     "apply": "volstore.cli.volumes.apply:apply",
     "export": "volstore.cli.volumes.apply:export",
     "claim": "volstore.cli.claims:claim",
@@ -78,9 +77,7 @@ _ID = click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
 )
 @click.argument("volume_id", metavar="[ID]", required=False, shell_complete=complete_volume)
 @click.option("--type", "kind", type=click.Choice(["csi", "host"]), help="Only volumes of this type.")
-@click.option(
-    "--plugin", "--plugin-id", "plugin_id", metavar="ID", help="List the volumes of plugins whose ID begins with this."
-)
+@click.option("--plugin", "plugin_id", metavar="ID", help="List the volumes of plugins whose ID begins with this.")
 @click.option("--node", "node_id", metavar="NODE", help="List the volumes that this node (name or ID) uses or owns.")
 @click.option("--node-pool", metavar="NAME", help="List host volumes of this node pool.")
 @click.option("--short", is_flag=True, help="Omit topologies, capabilities, allocations and claims.")

@@ -1,4 +1,4 @@
-"""`volstore volume restore`, `revert`, `bin` and `kept`: the verbs that undo a mistake, and those that remove disks
+"""`volstore volume restore`, `revert` and `bin`: the verbs that undo a mistake, and those that remove disks
 which no registered volume has.
 
 A deregistered volume keeps its disk, and a deleted volume may wait in the bin. Without these verbs, users could neither
@@ -312,23 +312,6 @@ def for_each(names: Sequence[str], act: Callable[[str], None]) -> None:
         raise failures[-1]
 
 
-def _refuse_if_several(rows: Sequence[bin_table.Row], verb: str) -> None:
-    if len(rows) > 1:
-        bin_table.show_choice(f'{len(rows)} disks have had the ID "{rows[0]["ID"]}":', rows)
-        raise Failed(f"Error: several disks fit. Choose one: {bin_table.advice(f'{verb} --disk=DISK', rows[0])}")
-
-
-def _forget_all(client: SyncClient, volume_ids: Sequence[str], disk: str) -> None:
-    def forget_one(volume_id: str) -> None:
-        path = _path(volume_id, "forget")
-        with failing("forgetting the kept volume"):
-            _refuse_if_several([] if disk else bin_table.kept_volumes(client, volume_id), "volume bin forget")
-            client.put(path, None, external_id=disk)
-        echo(f'Forgot volume "{volume_id}". Its disk stays at its plugin.')
-
-    for_each(volume_ids, forget_one)
-
-
 @bin_group.command("forget", examples=["volstore volume bin forget db1 db2"])
 @_IDS
 @_DISK
@@ -338,63 +321,15 @@ def forget_in_bin(client: SyncClient, volume_ids: tuple[str, ...], disk: str) ->
 
     This is for a disk that has moved to another cluster, or whose plugin is gone.
     """
-    _forget_all(client, volume_ids, disk)
 
+    def forget_one(volume_id: str) -> None:
+        path = _path(volume_id, "forget")
+        with failing("forgetting the kept volume"):
+            if not disk and len(rows := bin_table.kept_volumes(client, volume_id)) > 1:
+                bin_table.show_choice(f'{len(rows)} disks have had the ID "{volume_id}":', rows)
+                choice = bin_table.advice("volume bin forget --disk=DISK", rows[0])
+                raise Failed(f"Error: several disks fit. Choose one: {choice}")
+            client.put(path, None, external_id=disk)
+        echo(f'Forgot volume "{volume_id}". Its disk stays at its plugin.')
 
-@click.group("kept", cls=Group)
-def kept_group() -> None:
-    """Older verbs for the kept volumes alone; see `volume bin`."""
-
-
-@kept_group.command("list", examples=["volstore volume kept list"])
-@choice_options
-@output_options
-@reading
-def list_kept(client: SyncClient, paging: Paging, form: Form) -> None:
-    """List the kept volumes."""
-    with failing("querying kept volumes"):
-        _show(paging.choose([row for row in bin_table.all_kept(client) if not row["InBin"]]), form, "No kept volumes")
-
-
-@kept_group.command("delete", examples=["volstore volume kept delete db1"])
-@_IDS
-@_DISK
-@despite_snapshots_option
-@secret_option
-@_YES
-@connected
-def delete_kept(
-    client: SyncClient,
-    volume_ids: tuple[str, ...],
-    disk: str,
-    despite_snapshots: bool,
-    secrets: dict[str, str],
-    yes: bool,
-) -> None:
-    """Delete the disks of kept volumes. A disk is destroyed at once, unless its class has keep_deleted."""
-
-    def delete_one(volume_id: str) -> None:
-        path = _path(volume_id, "kept")
-        with failing("deleting the kept volume"):
-            rows = [] if disk else bin_table.kept_volumes(client, volume_id)
-            _refuse_if_several([row for row in rows if not row["InBin"]], "volume kept delete")
-            parameters = {"external_id": disk, "despite_snapshots": "true" * despite_snapshots}
-            answer = begin(client, "DELETE", path, parameters, secrets=secrets)
-            follow(client, answer, detach=False)
-            echo(f'Successfully deleted volume "{volume_id}"!')
-            if not answer["Operations"]:
-                tell_of_bin(client, volume_id)
-
-    if not yes and has_terminal():
-        quoted = ", ".join(f'"{volume_id}"' for volume_id in volume_ids)
-        confirm(f"Delete the kept disk of volume {quoted} with its data?")
-    for_each(volume_ids, delete_one)
-
-
-@kept_group.command(examples=["volstore volume kept forget db1"])
-@_IDS
-@_DISK
-@connected
-def forget(client: SyncClient, volume_ids: tuple[str, ...], disk: str) -> None:
-    """The same as `volume bin forget`."""
-    _forget_all(client, volume_ids, disk)
+    for_each(volume_ids, forget_one)

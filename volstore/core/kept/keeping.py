@@ -62,7 +62,7 @@ def as_kept(state: State, volume: Volume, why: str) -> KeptVolume:
     """Build the kept row for a volume that is about to leave. This also stores the life of its disk, which can't be
     worked out any more once the volume is gone."""
     disk = lives.pin(state, volume)
-    # `volume kept forget` clears the disk's volume ID. The disk has been registered again since, so set the ID again.
+    # `volume bin forget` clears the disk's volume ID. The disk has been registered again since, so set the ID again.
     if not disk.volume_id:
         state.lifecycle.put_disk(replace(disk, volume_id=volume.id))
     row = KeptVolume(

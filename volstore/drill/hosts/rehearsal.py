@@ -184,7 +184,7 @@ class _Fleet:
                 *("node", "node", "run", f"--name={name}", f"--state-dir={self._folder}/{name}/node"),
                 *(f"--ca-cert={self._security.ca_file}", f"--token-file={token_file}"),
                 *("--base-dir=/run/csi", "--device-dir=/run/devices", f"--fence-dir={program.parent}"),
-                *("--plugin=dir=/run/volstore/plugins/dir/csi.sock", *(f"--server={url}" for url in self._urls)),
+                *("--plugin=dir=/run/volstore/plugins/dir/csi.sock", *(f"--address={url}" for url in self._urls)),
             )
 
     async def _prepare_volume(self) -> None:
