@@ -28,7 +28,8 @@ def test_the_text_is_the_same(save) -> None:
     ("data", "expected"),
     [
         ("a\né".encode("cp1252"), r"byte 2 is not UTF-8 \(line 2\); save the file as UTF-8"),
-        ("abc".encode("utf-16")[:-1], "byte 6 is not UTF-16LE"),
+        (b"\xef\xbb\xbfa\n\xe9", r"byte 5 is not UTF-8 \(line 2\)"),
+        ("abc".encode("utf-16")[:-1], "byte 6 is not UTF-16-LE"),
     ],
 )
 def test_another_encoding_is_not_guessed(data: bytes, expected: str) -> None:

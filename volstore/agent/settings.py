@@ -247,6 +247,7 @@ SETTINGS: tuple[Setting, ...] = (
         "none",
         True,
         flag="--ca-cert",
+        also="--tls-ca-file",
     ),
     Setting("tls_cert_file", "FILE", path, "This server's certificate, from `volstore tls`.", "none", True),
     Setting("tls_key_file", "FILE", path, "The private key of that certificate.", "none", True),

@@ -46,10 +46,10 @@ def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
         default = f"default: {setting.default}"
         help_text = f"{setting.flag_help} [{TABLE.variable(setting)}; {setting.name}; {default}]"
         if setting.bare:
-            option = click.option(setting.option, setting.name, is_flag=True, flag_value="true", help=help_text)
+            option = click.option(*setting.options, setting.name, is_flag=True, flag_value="true", help=help_text)
         else:
             option = click.option(
-                setting.option, setting.name, metavar=setting.metavar, multiple=setting.many, help=help_text
+                *setting.options, setting.name, metavar=setting.metavar, multiple=setting.many, help=help_text
             )
         function = option(function)
     return function

@@ -38,7 +38,8 @@ class Setting:
 
     With `number`, the file may have an integer. With `switch`, the setting is true or false, or one of `words`. With
     `many`, it is a list in the file, a flag that can be repeated, or a variable with commas. With `pairs`, it is a list
-    of KEY=VALUE, which the file may also have as a table.
+    of KEY=VALUE, which the file may also have as a table. `also` is a name that the flag had in a release, and that is
+    still accepted.
     """
 
     name: str
@@ -52,6 +53,7 @@ class Setting:
     pairs: bool = False
     switch: bool = False
     flag: str = ""
+    also: str = ""
     words: tuple[str, ...] = ()
 
     @property
@@ -61,6 +63,10 @@ class Setting:
     @property
     def option(self) -> str:
         return self.flag or "--" + self.name.replace("_", "-")
+
+    @property
+    def options(self) -> tuple[str, ...]:
+        return (self.option, self.also) if self.also else (self.option,)
 
     @property
     def bare(self) -> bool:

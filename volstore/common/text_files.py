@@ -5,33 +5,17 @@ The command line imports this module at each start, so the TOML parser is import
 
 from __future__ import annotations
 
-import codecs
+import io
 import json
 import re
 from pathlib import Path
 from typing import Any
 
-from volstore.common.text import BYTE_ORDER_MARK, bare_token, syntax_hint
-
-_MARKS = (  # UTF-32 comes first, because its little-endian byte order mark begins like that of UTF-16.
-    (codecs.BOM_UTF32_LE, "UTF-32LE"),
-    (codecs.BOM_UTF32_BE, "UTF-32BE"),
-    (codecs.BOM_UTF16_LE, "UTF-16LE"),
-    (codecs.BOM_UTF16_BE, "UTF-16BE"),
-)
-_WITHOUT_MARK = {b"x0x0": "UTF-16LE", b"0x0x": "UTF-16BE"}
-"""UTF-16 without a byte order mark is recognised by which of its first four bytes are zero. That works because all of
-our formats begin with ASCII."""
+from volstore.common.text import bare_token, syntax_hint
 
 
 class Unreadable(ValueError):
     """A text can't be read or parsed. The message names the cause, and quotes nothing that may be a secret."""
-
-
-def encoding_of(data: bytes) -> str:
-    """Return the encoding of `data`, which is UTF-8 unless its first bytes show another form of Unicode."""
-    marked = next((name for mark, name in _MARKS if data.startswith(mark)), None)
-    return marked or _WITHOUT_MARK.get(b"".join(b"x" if byte else b"0" for byte in data[:4]), "UTF-8")
 
 
 def decode(data: bytes) -> str:
@@ -39,13 +23,12 @@ def decode(data: bytes) -> str:
 
     Raises Unreadable for an encoding that isn't Unicode, because nothing tells which encoding it is.
     """
-    encoding = encoding_of(data)
     try:
-        text = data.decode(encoding).lstrip(BYTE_ORDER_MARK)
+        return io.TextIOWrapper(io.BytesIO(data), json.detect_encoding(data)).read()
     except UnicodeDecodeError as error:
-        line = data[: error.start].decode(encoding).count("\n") + 1
-        raise Unreadable(f"byte {error.start} is not {encoding} (line {line}); save the file as UTF-8") from None
-    return text.replace("\r\n" if "\n" in text else "\r", "\n")
+        line = error.object[: error.start].decode(error.encoding).count("\n") + 1
+        byte = len(data) - len(error.object) + error.start  # The error leaves out UTF-8's byte order mark.
+        raise Unreadable(f"byte {byte} is not {error.encoding.upper()} (line {line}); save the file as UTF-8") from None
 
 
 def read_text(path: Path, name: str = "") -> str:
@@ -62,7 +45,6 @@ def parse_toml(text: str, name: object) -> dict[str, Any]:
     """Parse TOML. Raises Unreadable, whose message calls the text `name`."""
     import tomllib
 
-    text = re.sub(r"\r\n?", "\n", text)
     try:
         return tomllib.loads(text)
     except (ValueError, RecursionError) as error:

@@ -11,12 +11,12 @@ import asyncio
 import contextlib
 import ipaddress
 import json
-import os
-import shutil
 import socket
 import sys
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Any, NamedTuple
+
+from volstore.common.programs import find_program
 
 Run = Callable[[Sequence[str]], Awaitable[str]]
 """A function that runs a program and returns its output. It raises OSError if the program fails."""
@@ -56,7 +56,7 @@ def parse(text: str) -> Address:
 
 def program(name: str) -> str:
     """Return the path of a program. If it isn't installed, raise an OSError that names the package to install."""
-    found = shutil.which(name, path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin")
+    found = find_program(name)
     if found is None:
         raise FileNotFoundError(f"there is no program {name}: install it (on Debian: {_PACKAGES[name]})")
     return found

@@ -19,6 +19,7 @@ from pathlib import Path
 
 import structlog
 
+from volstore.common.programs import SYSTEM_PATH
 from volstore.linux.process import children
 from volstore.node.lifeline import ANSWER_SECONDS, TELLING_SECONDS, Way, tell
 from volstore.node.registry import NotKnown, Refused, Registry
@@ -79,7 +80,7 @@ async def shuts_down() -> bool:
     if not _runs_under_systemd():
         return False
     try:
-        answer = await children.run(["systemctl", "is-system-running"], {"PATH": os.defpath}, seconds=TELLING_SECONDS)
+        answer = await children.run(["systemctl", "is-system-running"], {"PATH": SYSTEM_PATH}, seconds=TELLING_SECONDS)
     except OSError:
         return False  # The host then counts as still running, which is the safe assumption.
     return answer.out.strip() == "stopping"

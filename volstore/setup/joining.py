@@ -23,6 +23,7 @@ from volstore.cli_common import contexts
 from volstore.cli_common.output import Failed, complain, echo
 from volstore.client import ClientError, Connection, HttpError, SyncClient
 from volstore.common import other_servers, paths
+from volstore.common.text_files import read_text
 from volstore.common.units import format_duration
 from volstore.protocol.join_token import JoinToken
 from volstore.setup.machine import Machine
@@ -182,4 +183,4 @@ def keep_context(machine: Machine, role: str, addresses: Iterable[str], secret: 
 def _works_here(machine: Machine, context: Mapping[str, str]) -> bool:
     """Tell whether the context has the token of this machine's present server or node."""
     files = (machine.etc / "admin-token", machine.lib / "node/token")
-    return any(paths.exists(file) and file.read_text().strip() == context.get("token") for file in files)
+    return any(paths.exists(file) and read_text(file).strip() == context.get("token") for file in files)

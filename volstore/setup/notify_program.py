@@ -13,6 +13,7 @@ from pathlib import Path
 from volstore.agent.config import ConfigError, load
 from volstore.cli_common.output import Failed, echo
 from volstore.common.private_files import replace_private
+from volstore.common.text_files import read_text
 from volstore.formats.toml import toml_line
 from volstore.setup.machine import Machine
 from volstore.setup.services import services_of
@@ -34,7 +35,7 @@ def set_program(directory: Path | None, program: str, members: Collection[str]) 
     if name not in members:
         raise Failed(f"Error: {file} belongs to the server {name}, which isn't in the cluster that this command asks")
     with machine.changing():
-        lines = [line for line in file.read_text().splitlines() if line.partition("=")[0].strip() != _SETTING]
+        lines = [line for line in read_text(file).splitlines() if line.partition("=")[0].strip() != _SETTING]
         if program:  # Below the heading of a table, the setting would belong to that table.
             place = next((number for number, line in enumerate(lines) if line.lstrip().startswith("[")), len(lines))
             lines.insert(place, toml_line(_SETTING, program))

@@ -12,7 +12,6 @@ import os
 import pwd
 import re
 import shlex
-import shutil
 import signal
 import subprocess
 import sys
@@ -27,6 +26,7 @@ from typing import Protocol
 from volstore import shipped
 from volstore.cli_common.output import Failed, complain, echo
 from volstore.common.private_files import replace_private
+from volstore.common.programs import find_program
 from volstore.linux.process.proc_stat import life_of, parse_life
 from volstore.setup.machine import Machine, show_plan
 
@@ -393,7 +393,7 @@ def _ways_into_sandboxes() -> list[shipped.File]:
 
 
 def output_of(*command: str) -> str:
-    program = shutil.which(command[0], path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin") or command[0]
+    program = find_program(command[0]) or command[0]
     done = subprocess.run([program, *command[1:]], stdin=subprocess.DEVNULL, capture_output=True, text=True)
     if done.returncode:
         raise Failed(f"Error: `{' '.join(command)}` failed: {done.stderr}")

@@ -42,7 +42,7 @@ MALFORMED: list[tuple[bytes, str]] = [
     (bodies() + b" x", "validation: unexpected text after the JSON document"),
     (b"not json", "validation: not JSON: "),
     (b"\xff", "validation: the body is not UTF-8: byte 0 (0xff)"),
-    (b"\xff\xfe{", "validation: the body begins as UTF-16LE, but byte 2 is not"),
+    (b"\xff\xfe{", "validation: the body begins as UTF-16, but byte 2 is not"),
     (b'\xef\xbb\xbf{"Volumes":[]}', "missing volume definition"),
     (b'{"Volumes":[{"ID":5}]}', "validation: Volumes[0].ID: expected a string, got a number"),
     (bodies(Name=True), "validation: Volumes[0].Name: expected a string, got a boolean"),

@@ -40,7 +40,7 @@ _SECTIONS = {
 def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
     for setting in reversed(SETTINGS):
         text = f"{setting.flag_help} [{setting.name}; default: {setting.default}]"
-        option = click.option(setting.option, setting.name, metavar=setting.metavar, multiple=setting.many, help=text)
+        option = click.option(*setting.options, setting.name, metavar=setting.metavar, multiple=setting.many, help=text)
         function = option(function)
     return function
 

@@ -18,6 +18,7 @@ from volstore.cli.attachments.run import checked_service, run
 from volstore.cli_common.arguments import SingleDash
 from volstore.cli_common.node_socket import answer
 from volstore.cli_common.output import Failed, complain, echo
+from volstore.common.programs import SYSTEM_PATH
 from volstore.common.text import command_line
 from volstore.protocol.phrases import IMAGES_UNREPORTED, NOT_ANSWERED
 from volstore.protocol.work import OTHER_COMMAND
@@ -28,7 +29,6 @@ if TYPE_CHECKING:
     from volstore.setup.run_unit import RunUnit
 
 _TYPED = f"{__name__}.typed"
-_PATH_OF_UNITS = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _QUEUE_SECONDS, _VERDICT_SECONDS, _COMPARE_SECONDS = 30.0, 60.0, 5.0
 
 
@@ -162,7 +162,7 @@ def _unit_of(namespace: str, volume: str) -> Iterator[RunUnit]:
 def _check_surroundings(service: Service, directory: Path) -> None:
     """Refuse a command line that works in this shell, but wouldn't work in a unit."""
     program = service.command[0]
-    if "/" not in program and shutil.which(program, path=_PATH_OF_UNITS) is None:
+    if "/" not in program and shutil.which(program, path=SYSTEM_PATH) is None:
         raise Failed(f"Error: a unit doesn't have your PATH: write {shutil.which(program)} in place of {program}")
     if any(map(directory.is_relative_to, filter(None, service.paths.values()))):
         raise Failed(f"Error: the unit would start in {directory}, which a standby lacks: change to another directory")

@@ -21,7 +21,7 @@ def read_secrets(file: str) -> dict[str, str]:
 
     text, name = arguments.read_file(file)
     found: dict[str, str] = {}
-    for number, line in enumerate(map(str.strip, re.split(r"\r\n?|\n", text)), 1):
+    for number, line in enumerate(map(str.strip, text.split("\n")), 1):
         where = f"line {number} of {name}"
         if not line or line.startswith("#") or (_PROFILE(line) and not found):
             continue

@@ -19,6 +19,7 @@ import time
 from collections.abc import Collection, Iterable
 from pathlib import Path
 
+from volstore.common.programs import SYSTEM_PATH
 from volstore.linux.process import cgroups
 
 _GUARD = r"""
@@ -26,7 +27,6 @@ read -r go && timeout "$0" cat
 printf '%s\n' "$FROZEN" | while read -r one; do echo 0 >"$one/cgroup.freeze"; done
 """
 """The guard waits for a line before it starts `timeout`, which must be born in the guard's own cgroup."""
-_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _MOST_ROUNDS = 50
 _LOOK_SECONDS = 0.005
 _GUARD_SECONDS = 2.0
@@ -60,7 +60,7 @@ class Freezer:
     def _start_guard(self, seconds: float) -> None:
         self._guard = subprocess.Popen(
             ["/bin/sh", "-c", _GUARD, f"{max(seconds, 0.001):.3f}"],  # For `timeout`, 0 means no limit.
-            env={"PATH": _PATH, "FROZEN": "\n".join(map(str, self._frozen))},
+            env={"PATH": SYSTEM_PATH, "FROZEN": "\n".join(map(str, self._frozen))},
             bufsize=0,
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,

@@ -15,6 +15,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Generic, TypeVar
 
+from volstore.common.programs import SYSTEM_PATH
 from volstore.linux.process import proc_stat
 
 T = TypeVar("T")
@@ -106,7 +107,7 @@ def is_memory_locked(process: Path) -> bool:
         del _waiting_readers[freed]
     if process not in _waiting_readers and proc_stat.waits_for_storage(process):
         command, nowhere = ["cat", f"{process}/cmdline", f"{process}/maps"], subprocess.DEVNULL
-        reader = subprocess.Popen(command, env={"PATH": os.defpath}, stdin=nowhere, stdout=nowhere, stderr=nowhere)
+        reader = subprocess.Popen(command, env={"PATH": SYSTEM_PATH}, stdin=nowhere, stdout=nowhere, stderr=nowhere)
         try:
             reader.wait(LOCK_SECONDS)
         except subprocess.TimeoutExpired:

@@ -19,6 +19,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from volstore.common.programs import SYSTEM_PATH
 from volstore.linux.engines.containers import DOCKER, Container, cgroup_of
 from volstore.linux.process import children
 from volstore.linux.process.proc_stat import life_of
@@ -28,7 +29,7 @@ BRIEF_SECONDS = 3.0
 """The least time that an engine gets to answer during a shutdown."""
 START_SECONDS = 300.0
 """The time limit for starting a container or a mount unit, which includes its wait for the volume."""
-_ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root"}
+_ENVIRONMENT = {"PATH": SYSTEM_PATH, "HOME": "/root"}
 _FACTS = "[{{json .Name}},{{json .HostConfig.RestartPolicy.Name}},{{json .State.Status}},{{json .State.StartedAt}},"
 _FACTS += "{{json .State.Error}}]"
 _STOP_FACTS = "[{{json .Config.StopSignal}},{{json .Config.StopTimeout}}]"

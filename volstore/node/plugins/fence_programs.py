@@ -13,6 +13,7 @@ import stat
 from pathlib import Path
 from typing import NamedTuple
 
+from volstore.common.programs import SYSTEM_PATH
 from volstore.linux.process import children
 from volstore.protocol.fence_agents import no_proof
 from volstore.protocol.fence_devices import device_error, is_credential
@@ -25,7 +26,7 @@ _UNKNOWN_OPTION = re.compile(r"Ignoring unknown option '([\w-]+)")
 _NOISE = re.compile(r"^\S+:\d+: \w*Warning: .*\n(?:  .*\n)?|^.*Please use '-h' for usage.*$", re.MULTILINE)
 """Matches output that doesn't help the operator: Python's warnings about a program's code, and advice about its
 flags."""
-_ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"}
+_ENVIRONMENT = {"PATH": SYSTEM_PATH, "LANG": "C.UTF-8"}
 _SHOWN = 400
 """How many characters from the end of a failed program's output go into the message."""
 _TELLING = 4

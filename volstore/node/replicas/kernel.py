@@ -17,6 +17,7 @@ from pathlib import Path
 
 import msgspec
 
+from volstore.common.programs import SYSTEM_PATH
 from volstore.linux.devices import block_devices
 from volstore.linux.process import children
 from volstore.node.replicas import drbd
@@ -24,7 +25,6 @@ from volstore.protocol.replica_notes import Link
 from volstore.protocol.replicas import Replica
 
 MAJOR = 147
-_PATH = "/usr/local/sbin:/usr/sbin:/sbin:/usr/bin:/bin"
 # `drbdmeta` shows a disk's state as four UUIDs and some flags, between colons. It leaves an empty field as it is.
 _IS_CONSISTENT = re.compile(r"(\w+:){4}1:")
 _FULL_SYNC = "::::::::1"
@@ -121,9 +121,9 @@ class Kernel:
 
     async def run(self, program: str, *arguments: str, lock: int) -> str:
         """Return the output. A command has no time limit, because it might still take effect after that limit."""
-        if (path := shutil.which(program, path=_PATH)) is None:
+        if (path := shutil.which(program, path=SYSTEM_PATH)) is None:
             raise OSError(f"the program {program} is missing: install the package drbd-utils")
-        ended = await children.run([path, *arguments], {"PATH": _PATH, "LC_ALL": "C"}, seconds=None, lock=lock)
+        ended = await children.run([path, *arguments], {"PATH": SYSTEM_PATH, "LC_ALL": "C"}, seconds=None, lock=lock)
         if ended.code:
             raise OSError(f"{program} {arguments[0]} failed: {' '.join((ended.err or ended.out).split())}")
         return ended.out

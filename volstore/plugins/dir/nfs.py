@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import errno
 import ipaddress
-import os
 import posixpath
 import re
-import shutil
 import subprocess
 from pathlib import Path
 
+from volstore.common.programs import find_program
 from volstore.linux import syscalls
 from volstore.linux.mounts import mountinfo
 
@@ -37,7 +36,7 @@ def parse_export(text: str) -> str:
 
 def program() -> str:
     """The path of mount.nfs. Raises OSError."""
-    found = shutil.which("mount.nfs", path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin")
+    found = find_program("mount.nfs")
     if found is None:
         raise OSError(errno.ENOENT, "there is no mount.nfs: install nfs-common (Debian, Ubuntu) or nfs-utils")
     return found

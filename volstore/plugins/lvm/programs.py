@@ -9,12 +9,12 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-import shutil
 import subprocess
 from collections.abc import Container, Sequence
 from functools import cache
 from pathlib import Path
 
+from volstore.common.programs import find_program
 from volstore.csi.serving import Refusal
 from volstore.linux.process.children import pidfd_open
 from volstore.linux.syscalls import memory_file
@@ -55,13 +55,9 @@ class ProgramFailed(Refusal):
         self.exit_code = exit_code
 
 
-def _which(name: str) -> str | None:
-    return shutil.which(name, path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin")
-
-
 def find(name: str) -> str:
     """The program's path. Raises Refusal."""
-    path = _which(name)
+    path = find_program(name)
     if path is None:
         raise Refusal("FAILED_PRECONDITION", f"the program {name} is missing: install the package {PACKAGES[name]}")
     return path
@@ -125,7 +121,7 @@ def _accepting_leaks() -> list[str]:
     entries, but still compares the mappings with their counts. Older versions accept a leaked data block anyway, and
     must not get the setting, because leaked metadata blocks are their only sign of lost mappings.
     """
-    path = _which("thin_check")  # A host with only shared groups may lack it.
+    path = find_program("thin_check")  # A host with only shared groups may lack it.
     return ['global/thin_check_options=["-q","--ignore-non-fatal-errors"]'] if path and _major_version(path) else []
 
 
