@@ -89,7 +89,7 @@ class SingleDash(click.Command):
     """A command that accepts `-json` and `-address=x` for `--json` and `--address=x`, as Nomad's commands do.
 
     Its help ends with its `examples`, and `tests/cli/test_help.py` checks that each of them would be accepted. The help
-    shows only the first long name of an option, because further names are those of Nomad's flags.
+    shows only the first long name of an option, because further names are there for habits, such as Nomad's.
     `sections` maps an option's name to the title under which the help shows it.
     """
 

@@ -38,8 +38,8 @@ class Setting:
 
     With `number`, the file may have an integer. With `switch`, the setting is true or false, or one of `words`. With
     `many`, it is a list in the file, a flag that can be repeated, or a variable with commas. With `pairs`, it is a list
-    of KEY=VALUE, which the file may also have as a table. `also` is a name that the flag had in a release, and that is
-    still accepted.
+    of KEY=VALUE, which the file may also have as a table. `also` is a second name of the flag, which the help leaves
+    out.
     """
 
     name: str
