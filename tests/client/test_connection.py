@@ -291,7 +291,7 @@ def test_an_id_is_one_segment_of_a_path() -> None:
 
 
 def test_a_url_without_a_port_has_that_of_its_scheme() -> None:
-    assert servers_of("https://a,http://b,c") == ("https://a:443", "http://b:80", "http://c:4646")
+    assert servers_of(Connection("https://a,http://b,c")) == ("https://a:443", "http://b:80", "http://c:4646")
 
 
 async def test_volstore_is_known_behind_a_proxy_that_names_itself_too() -> None:

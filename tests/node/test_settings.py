@@ -113,3 +113,13 @@ def test_a_wrong_file_is_refused(tmp_path, text, told):
     file.write_text(text)
     with pytest.raises(ConfigError, match=told):
         load({}, {}, str(file))
+
+
+def test_a_token_or_a_certificate_makes_a_bare_address_https():
+    def servers(**flags):
+        return load({"servers": ("s1", "localhost", "http://s2:4646"), **flags}, {}, None).servers
+
+    assert servers() == ("http://s1:4646", "http://localhost:4646", "http://s2:4646")
+    assert servers(token_file="token") == ("https://s1:4646", "http://localhost:4646", "http://s2:4646")
+    for flags in ({"ca_file": "ca.pem"}, {"cert_file": "me.pem", "key_file": "key.pem"}):
+        assert servers(**flags) == ("https://s1:4646", "https://localhost:4646", "http://s2:4646")

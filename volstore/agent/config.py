@@ -13,12 +13,11 @@ from volstore.agent.settings import (
     TABLE,
     backup_doubt,
     defaults,
-    is_loopback,
     is_wildcard,
     unknown_variables,
 )
 from volstore.common.settings import ConfigError, Given
-from volstore.common.text import host_and_port, join_address
+from volstore.common.text import host_and_port, is_loopback, join_address
 from volstore.common.units import format_duration
 
 _NONE_BY_DEFAULT = (

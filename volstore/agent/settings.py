@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
 import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -31,15 +30,6 @@ def reachable(text: str) -> str:
     if port == 0 or is_wildcard(host):
         raise ValueError(f'{text!r} is not an address that others can reach; write one like "10.0.0.1:4646"')
     return text
-
-
-def is_loopback(host: str) -> bool:
-    """Return whether a listener on `host` is reachable only from this machine. Of host names, only `localhost`
-    counts."""
-    try:
-        return host == "localhost" or ipaddress.ip_address(host.partition("%")[0]).is_loopback
-    except ValueError:
-        return False
 
 
 def is_wildcard(host: str) -> bool:

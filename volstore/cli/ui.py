@@ -24,7 +24,7 @@ def ui(client: SyncClient, show: bool) -> None:
 
     The address holds a one-time token, which is good for one session within ten minutes; your own never leaves here.
     """
-    address = f"{servers_of(client.connection.address)[0]}/ui/"
+    address = f"{servers_of(client.connection)[0]}/ui/"
     if client.connection.token:
         with failing("making a one-time token"):
             made = with_new_secret(client, "/v1/acl/token/onetime", None)

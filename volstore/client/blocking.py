@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
-from dataclasses import replace
 from http.client import HTTPResponse
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
@@ -16,7 +15,7 @@ from volstore.client.client import TIMEOUT, Client, Kind, Mode, Progress
 from volstore.client.connection import Connection, from_environment, ports_of, servers_of
 from volstore.client.errors import Unreachable
 from volstore.client.exchange import WARNING, Answer, Headers, Request, accepted, request_of
-from volstore.client.members import MEMBERS, addresses
+from volstore.client.members import MEMBERS, connections
 from volstore.client.over_http_client import OverHttpClient, result_of
 
 if TYPE_CHECKING:
@@ -264,7 +263,7 @@ class SyncClient:
     def opened(self, asked: Request) -> Iterator[HTTPResponse]:
         """Send a request to the first server that can be reached, and yield the answer with its body unread. The
         request is sent as it is, and only once."""
-        servers = [server for ports in ports_of(self.connection.address) for server in ports]
+        servers = [server for ports in ports_of(self.connection) for server in ports]
         with ExitStack() as stack:
             for server in servers:
                 try:
@@ -282,8 +281,8 @@ class SyncClient:
 
 def members_of(client: SyncClient) -> dict[str, SyncClient]:
     """Return a client for each member of the cluster, by the member's name. Raises ClientError."""
-    found = addresses(client.get(MEMBERS), servers_of(client.connection.address)[0])
-    return {name: SyncClient(replace(client.connection, address=address)) for name, address in found.items()}
+    found = connections(client.get(MEMBERS), client.connection, servers_of(client.connection)[0])
+    return {name: SyncClient(connection) for name, connection in found.items()}
 
 
 def _each(changes: AsyncGenerator[T]) -> Iterator[T]:

@@ -72,7 +72,7 @@ class Client:
             # The import is here because the command line doesn't need aiohttp.
             from volstore.client.over_aiohttp import OverAiohttp
 
-            encrypted = any(server.startswith("https:") for server in servers_of(self.connection.address))
+            encrypted = any(server.startswith("https:") for server in servers_of(self.connection))
             transport = OverAiohttp(
                 tls_context(self.connection) if encrypted else None, self.connection.tls_server_name
             )

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from volstore.client.errors import BadAddress
-from volstore.common.text import bare_token, join_address
+from volstore.common.text import bare_token, is_loopback, join_address
 
 if TYPE_CHECKING:
     import ssl
@@ -24,8 +24,11 @@ SCHEME_PORTS = {"http": 80, "https": 443}
 class Connection:
     """Where the servers are, and who the client is. An empty string leaves a value at its default.
 
-    `address` is the URL of a member, or several URLs with commas between them. A bare host means http://HOST:4646. A
-    URL without a port means the usual port of its scheme, or 4646 if no connection can be made there.
+    `address` is the URL of a member, or several URLs with commas between them. A URL without a port means the
+    usual port of its scheme, or 4646 if no connection can be made there.
+
+    An address without a scheme has the port 4646 by default. It means HTTPS if the connection has a setting for TLS, or
+    if the token would go to another machine. Otherwise it means plain HTTP.
 
     `cacert`, `client_cert` and `client_key` name PEM files, and `cacert` may also hold lists of revoked certificates.
     `capath` is a folder of files like `cacert`, and is ignored if `cacert` is set, as in Nomad. If `skip_verify` is
@@ -81,27 +84,61 @@ def from_environment(
     return Connection(**found)
 
 
-def servers_of(addresses: str) -> tuple[str, ...]:
+def servers_of(connection: Connection) -> tuple[str, ...]:
     """Return the URL of each server in a connection's address, with its scheme and port. Raises BadAddress."""
-    return tuple(ports[0] for ports in ports_of(addresses))
+    return tuple(ports[0] for ports in ports_of(connection))
 
 
-def ports_of(addresses: str) -> list[tuple[str, ...]]:
+def ports_of(connection: Connection) -> list[tuple[str, ...]]:
     """Return the URLs at which each server may be, in the order in which to try them. A URL without a port gives
     two."""
-    return [_ports(address.strip()) for address in addresses.split(",")]
+    return [_ports(address, connection) for address in addresses_in(connection)]
 
 
-def _ports(address: str) -> tuple[str, ...]:
+def addresses_in(connection: Connection) -> list[str]:
+    """Return the address of each server as the user wrote it."""
+    return [address.strip() for address in connection.address.split(",")]
+
+
+def to_member(connection: Connection, asked: str, member: str) -> Connection:
+    """Return the connection to the member at HOST:PORT, of which the server at the URL `asked` has told.
+
+    The member has the scheme of that server. But a token takes plain HTTP to another machine only if the user wrote
+    http://, which the default address doesn't prove.
+    """
+    scheme = asked.partition(":")[0]
+    chose_http = connection.address != DEFAULT_ADDRESS and "http://" in connection.address.lower()
+    is_open = scheme == "http" and connection.token and not chose_http
+    return replace(connection, address=member if is_open else f"{scheme}://{member}")
+
+
+def for_getting_a_token(connection: Connection) -> Connection:
+    """Return the connection without its token, for requests whose body or answer has a token. An address without a
+    scheme means what it would mean with a token. Raises BadAddress."""
+    urls = servers_of(replace(connection, token="the coming token"))
+    written = zip(addresses_in(connection), urls, strict=True)
+    return replace(connection, token="", address=",".join(given if "://" in given else url for given, url in written))
+
+
+def _ports(address: str, connection: Connection) -> tuple[str, ...]:
+    is_bare = "://" not in address
     try:
-        parts = urlsplit(address if "://" in address else "http://" + address)
-        host, port = parts.hostname, parts.port
+        parts = urlsplit(f"//{address}" if is_bare else address)
+        host, port = parts.hostname or "", parts.port
     except ValueError as error:
         raise BadAddress(f"bad address {address!r}: {error}") from None
-    if parts.scheme not in SCHEME_PORTS or not host or parts.path.strip("/") or parts.query or parts.username:
+    scheme = _scheme_of_bare(host, connection) if is_bare else parts.scheme
+    if scheme not in SCHEME_PORTS or not host or parts.path.strip("/") or parts.query or parts.username:
         raise BadAddress(f"bad address {address!r}: write one like {DEFAULT_ADDRESS}")
-    usual = (SCHEME_PORTS[parts.scheme], DEFAULT_PORT) if "://" in address else (DEFAULT_PORT,)
-    return tuple(f"{parts.scheme}://{join_address(host, number)}" for number in ((port,) if port else usual))
+    usual = (DEFAULT_PORT,) if is_bare else (SCHEME_PORTS[scheme], DEFAULT_PORT)
+    return tuple(f"{scheme}://{join_address(host, number)}" for number in ((port,) if port else usual))
+
+
+def _scheme_of_bare(host: str, connection: Connection) -> str:
+    """The server can't be asked for its scheme, because with plain HTTP the token is on the wire before any answer."""
+    files = connection.cacert or connection.capath or connection.client_cert
+    expects_tls = files or connection.tls_server_name or not connection.verifies
+    return "https" if expects_tls or (connection.token and not is_loopback(host)) else "http"
 
 
 def tls_context(connection: Connection) -> ssl.SSLContext:

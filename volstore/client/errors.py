@@ -79,7 +79,10 @@ def refused(server: str, error: OSError, *, sent: bool) -> ClientError:
             "or VOLSTORE_CACERT"
         )
     if server.startswith("https:") and getattr(error, "reason", "") == "WRONG_VERSION_NUMBER":
-        return BadAddress(f"{server} speaks no HTTPS; write http:// in the address")
+        return BadAddress(
+            f"{server} speaks no HTTPS; write http:// in the address, as in {server.replace('https:', 'http:', 1)}, "
+            "if requests and their token may travel in clear text"
+        )
     return Unreachable(f"can't reach {server}: {reason_of(error)}; is the server running there?", sent=sent)
 
 

@@ -16,7 +16,7 @@ from itertools import count
 from typing import Any
 
 from volstore.client import ClientError, HttpError, SyncClient, members_of
-from volstore.client.connection import servers_of
+from volstore.client.connection import addresses_in
 from volstore.client.members import LEARN_AGAIN, pause_after
 
 STREAM = "/v1/event/stream"
@@ -43,7 +43,7 @@ class Follower:
         lost: Callable[[str], None] = lambda why: None,
     ) -> None:
         given = client.connection
-        self._clients = [SyncClient(replace(given, address=url), SILENCE) for url in servers_of(given.address)]
+        self._clients = [SyncClient(replace(given, address=address), SILENCE) for address in addresses_in(given)]
         self._topics = [("topic", topic) for topic in topics]
         self._start = start
         self._next = 0

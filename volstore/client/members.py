@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from itertools import count
 from typing import Any
 
-from volstore.client.connection import Connection, ports_of, servers_of
+from volstore.client.connection import Connection, ports_of, servers_of, to_member
 from volstore.client.errors import BadAddress, Unreachable
 from volstore.client.exchange import Answer, Request, Transport
 from volstore.common.text import join_address
@@ -41,9 +41,9 @@ class Members:
         """`patience` is as for `Client`. Raises BadAddress if the connection's address is invalid."""
         self.of_volstore = False
         """Whether the last answer came from volstore, and not from Nomad."""
-        self._given = self._known = servers_of(connection.address)
+        self._given = self._known = servers_of(connection)
         self._at = self._given[0]
-        self._ports = {ports[0]: ports for ports in ports_of(connection.address) if len(ports) > 1}
+        self._ports = {ports[0]: ports for ports in ports_of(connection) if len(ports) > 1}
         """The two possible URLs of each server that was given without a port. The URL that has last answered comes
         first."""
         self._connection = connection
@@ -157,7 +157,8 @@ class Members:
         self._stale = _is_busy(answer)
         if answer.status == 200 and self.of_volstore:
             self._learned_at = time.monotonic()
-            self.also_ask(tuple(addresses(answer.json, self._at).values()))
+            found = connections(answer.json, self._connection, answer.server)
+            self.also_ask(tuple(servers_of(member)[0] for member in found.values()))
         return answer
 
 
@@ -165,15 +166,15 @@ def new_key() -> str:
     return os.urandom(16).hex()
 
 
-def addresses(members: Mapping[str, Any], asked: str) -> dict[str, str]:
-    """Return the URL of each member, by name. `members` is the answer to MEMBERS from the server at `asked`."""
-    found, scheme = {}, asked.partition(":")[0]
+def connections(members: Mapping[str, Any], connection: Connection, asked: str) -> dict[str, Connection]:
+    """Return a connection to each member, by name. `members` is the answer to MEMBERS from the server at `asked`."""
+    found = {}
     for member in members["Members"]:
         tags = member["Tags"]
         # The port is missing for a member of Nomad, and for a member that the server hasn't heard since its start.
         if tags.get("http_port"):
             name = member["Name"].removesuffix(f".{tags['region']}")
-            found[name] = f"{scheme}://{join_address(tags['http_addr'], tags['http_port'])}"
+            found[name] = to_member(connection, asked, join_address(tags["http_addr"], tags["http_port"]))
     return found
 
 

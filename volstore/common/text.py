@@ -3,6 +3,7 @@ terminals."""
 
 from __future__ import annotations
 
+import ipaddress
 import json
 import re
 import shlex
@@ -152,3 +153,12 @@ def with_commas(logger: Any, method: str, event: dict[str, Any]) -> dict[str, An
     """A processor for structlog that joins lists with commas, so that people read `s1,s2` and not `('s1', 's2')`."""
     lists = {key: value for key, value in event.items() if isinstance(value, tuple | list) and key != "exc_info"}
     return event | {key: ",".join(map(str, value)) for key, value in lists.items()}
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether a listener on `host` is reachable only from this machine. Of host names, only `localhost`
+    counts."""
+    try:
+        return host == "localhost" or ipaddress.ip_address(host.partition("%")[0]).is_loopback
+    except ValueError:
+        return False

@@ -14,7 +14,7 @@ from pathlib import Path
 import structlog
 
 from volstore.client import BadAddress
-from volstore.client.connection import servers_of
+from volstore.client.connection import Connection, servers_of
 from volstore.common.private_files import replace_private
 from volstore.common.text import shortened
 from volstore.node.registry import Refused, Registry
@@ -77,7 +77,7 @@ class Refresh:
         answer = (await self._registry.done("PUT", "/v1/join/refresh", body)).json
         servers = ",".join(f"https://{address}" for address in sorted(answer["Servers"]))
         if servers and servers != self._servers:
-            self._registry.also_ask(servers_of(servers))
+            self._registry.also_ask(servers_of(Connection(servers)))
             replace_private(self._file, f"{servers}\n".encode())
             self._servers = servers
         if answer["Certificate"] and file is not None:
@@ -94,7 +94,7 @@ class Refresh:
     def _recall_servers(self) -> None:
         try:
             servers = self._file.read_text("ascii", "replace").strip()
-            self._registry.also_ask(servers_of(servers))
+            self._registry.also_ask(servers_of(Connection(servers)))
             self._servers = servers
         except FileNotFoundError:
             pass  # This node has never asked for the list.

@@ -7,7 +7,6 @@ may not name an endpoint that is less safe than its own address, and redirects a
 from __future__ import annotations
 
 import asyncio
-import ipaddress
 import json
 import ssl
 import threading
@@ -21,6 +20,7 @@ from urllib.request import getproxies_environment, proxy_bypass_environment  # t
 import aiohttp
 
 from volstore.common.reasons import reason_of
+from volstore.common.text import is_loopback
 
 SECONDS = 5.0
 """A request to a provider may take so many seconds."""
@@ -82,22 +82,15 @@ def check_url(url: str, *, plain: bool = True) -> None:
         raise ProviderError(f"{url[:200]!r} is no URL") from None
     if parts.scheme == "https" and host:
         return
-    if not (parts.scheme == "http" and plain and _is_loopback(host)):
+    if not (parts.scheme == "http" and plain and is_loopback(host)):
         raise ProviderError(f"{url[:200]!r} is no https:// URL")
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return host == "localhost" or ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return False
 
 
 def proxy_for(url: str) -> str | None:
     """Return the proxy that HTTPS_PROXY and NO_PROXY name for a provider. A provider on this machine never gets a
     proxy. aiohttp could read these variables itself, but would then also send the passwords in ~/.netrc."""
     parts, proxy = urlsplit(url), getproxies_environment().get("https")
-    if not proxy or _is_loopback(parts.hostname or "") or proxy_bypass_environment(parts.netloc):
+    if not proxy or is_loopback(parts.hostname or "") or proxy_bypass_environment(parts.netloc):
         return None
     return proxy if "://" in proxy else f"http://{proxy}"
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import tempfile
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -17,6 +16,7 @@ from volstore.cli_common.output import Failed, Form, complain, echo, failing, fi
 from volstore.cli_common.short_ids import find_token, only_one, with_whole_id
 from volstore.cli_common.verbs import add_delete, add_list
 from volstore.client import ClientError, HttpError, SyncClient, segment
+from volstore.client.connection import for_getting_a_token
 from volstore.common.private_files import create_private
 from volstore.common.text import printable
 from volstore.common.text_files import parse_json, parse_token
@@ -505,7 +505,7 @@ def bootstrap(client: SyncClient, file: str, secret_file: Path | None, form: For
     """
     # The request is sent without a token. It needs none, and a token of another cluster, or from before a reset, would
     # be refused.
-    anonymous = SyncClient(replace(client.connection, token=""))
+    anonymous = SyncClient(for_getting_a_token(client.connection))
     body = {"BootstrapSecret": read_parsed(file, parse_token)} if file else {}
     show_token(lambda: anonymous.put("/v1/acl/bootstrap", body), "bootstrapping", form, secret_file)
 

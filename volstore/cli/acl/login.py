@@ -6,7 +6,6 @@ import secrets
 import sys
 import threading
 import webbrowser
-from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from queue import Empty, SimpleQueue
 from typing import Any
@@ -18,6 +17,7 @@ from volstore.cli.acl.commands import show_token
 from volstore.cli_common.arguments import SingleDash, connected, output_options, read_parsed
 from volstore.cli_common.output import Failed, Form, complain, failing
 from volstore.client import SyncClient
+from volstore.client.connection import for_getting_a_token
 from volstore.common.text import host_and_port
 from volstore.common.text_files import parse_token
 
@@ -46,7 +46,7 @@ def login(client: SyncClient, file: str, method: str, callback: str, form: Form)
     By a method of type OIDC a browser opens. By one of type JWT the signed token is in FILE (- is stdin).
     """
     # The login is sent without a token, because an old token that has expired would be refused.
-    client = SyncClient(replace(client.connection, token=""))
+    client = SyncClient(for_getting_a_token(client.connection))
     with failing("logging in"):
         found = _method(client, method, "JWT" if file else "")
         if found["Type"] == "JWT":

@@ -17,6 +17,7 @@ from volstore.cli_common.arguments import Duration, SingleDash, connected
 from volstore.cli_common.output import Failed, complain, echo, failing, only_match
 from volstore.cli_common.short_ids import matching_nodes
 from volstore.client import ClientError, HttpError, SyncClient, segment
+from volstore.client.connection import servers_of
 from volstore.common.text import command_line
 from volstore.protocol import volume_users
 
@@ -131,7 +132,7 @@ def find_node(client: SyncClient, given: str) -> tuple[str, str, bool]:
 
 def warn_of_certificates(client: SyncClient, servers: list[str]) -> None:
     """The removal of a server ends its token, but neither its certificate nor its key of the authority."""
-    if servers and "https://" in client.connection.address:
+    if servers and servers_of(client.connection)[0].startswith("https:"):
         complain(
             f"Warning: the TLS keys on {' and '.join(servers)} stay valid. If somebody else may get the keys, "
             'see "Revoke a certificate" in docs/setups/security.md'

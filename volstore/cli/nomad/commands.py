@@ -90,7 +90,7 @@ def nomad(
     source = from_environment(_named("NOMAD_"), connection)
     ours, given = _named("VOLSTORE_"), {"address": into}
     client = SyncClient(from_environment(ours, given, in_use(ours, given)), patience=_PATIENCE)
-    if set(servers_of(source.address)) & set(servers_of(client.connection.address)):
+    if set(servers_of(source)) & set(servers_of(client.connection)):
         raise click.UsageError(
             f"{source.address} can't be both: --address names Nomad, --into or VOLSTORE_ADDR volstore"
         )

@@ -108,7 +108,7 @@ def _request(connection: Connection, method: str, path: str, expression: str, he
 
 def _curl(connection: Connection, asked: Request, data: str | None) -> str:
     """Write the request as a command of curl. A variable stands for the token, so that the secret isn't printed."""
-    words, server = ["curl", "-X", asked.method], urlsplit(servers_of(connection.address)[0])
+    words, server = ["curl", "-X", asked.method], urlsplit(servers_of(connection)[0])
     for flag, value in (
         ("--cacert", connection.cacert),
         ("--capath", "" if connection.cacert else connection.capath),

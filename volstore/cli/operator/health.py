@@ -25,6 +25,7 @@ from volstore.cli.volumes import copy_states, overview
 from volstore.cli_common.arguments import Duration, SingleDash, connected, output_options, reading
 from volstore.cli_common.output import Failed, Form, complain, echo, failing, fields, table, write_private
 from volstore.client import ClientError, SyncClient, members_of
+from volstore.client.connection import servers_of
 from volstore.common.quorum import in_restart_order, majority
 from volstore.common.text import host_and_port, printable, without_node_ids
 from volstore.common.units import format_duration
@@ -191,7 +192,7 @@ def restart_plan(client: SyncClient, run: str | None, timeout: float) -> None:
     order = in_restart_order([server["Name"] for server in found["Nodes"]], _leader(found))
     # The HTTP address of a member that is away may be unknown, so its host is first taken from its Raft address.
     hosts = {server["name"]: host_and_port(server["raft_address"])[0] for server in _servers(found)}
-    hosts |= {name: urlsplit(member.connection.address).hostname or "" for name, member in members.items()}
+    hosts |= {name: urlsplit(servers_of(member.connection)[0]).hostname or "" for name, member in members.items()}
     if risk := risk_of_restarting(found, order[0]):
         raise Failed(risk)
     copies = copy_states.present(volumes)

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from volstore.client import Connection
+from volstore.client.connection import servers_of, to_member
 from volstore.common.text import host_and_port
 from volstore.common.text_files import Unreadable, read_text
 from volstore.drill.targets.target import TargetError
@@ -41,10 +42,10 @@ def printed_file(connection: Connection, members: Sequence[Mapping[str, Any]]) -
             "several servers share a host, so the commands for `volstore setup` can't tell them apart: write the file "
             "by hand, or drill a throw-away cluster, which needs none"
         )
-    scheme = "https" if connection.address.startswith("https:") else "http"
+    asked = servers_of(connection)[0]
     lines = ["# A cluster for `volstore drill SCENARIO --cluster THIS-FILE`.", *_credentials(connection)]
     for member in sorted(members, key=lambda member: member["name"]):
-        url = f"{scheme}://{member['http_address']}"
+        (url,) = servers_of(to_member(connection, asked, member["http_address"]))
         lines += ["", "[[nodes]]", toml_line("name", member["name"]), toml_line("url", url)]
     lines.append(_PROCESS_FAULTS)
     rules = _rules([member["raft_address"] for member in members])

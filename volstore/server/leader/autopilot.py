@@ -9,8 +9,8 @@ from collections.abc import Awaitable, Callable, Sequence
 import structlog
 
 from cluster.api import MemberStatus
-from volstore.agent.settings import is_loopback, reachable
-from volstore.common.text import host_and_port
+from volstore.agent.settings import reachable
+from volstore.common.text import host_and_port, is_loopback
 from volstore.core.store.errors import ApiError
 from volstore.http.server.registry import LeadershipMoved
 
