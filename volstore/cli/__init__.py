@@ -23,8 +23,8 @@ COMPLETION_VARIABLE = "_VOLSTORE_COMPLETE"
 
 _EPILOG = """\
 \b
-Which server: --address or --context, then VOLSTORE_ADDR, NOMAD_ADDR, the
-context in use, this machine. See `volstore context`.
+Which server: --address or --context, then VOLSTORE_ADDR, the context in use,
+NOMAD_ADDR, this machine. See `volstore context`.
 
 \b
 Exit codes: 0 done, 1 refused, not found or failed, 2 wrong arguments or

@@ -26,10 +26,12 @@ def context() -> None:
     A command takes each of address, token, namespace, … from the first of:
       1. its flag, such as --token
       2. the context that --context names
-      3. VOLSTORE_TOKEN, then NOMAD_TOKEN
+      3. its variable, such as VOLSTORE_TOKEN
       4. the context in use: that of VOLSTORE_CONTEXT, or of `context use`
+      5. Nomad's variable, such as NOMAD_TOKEN, unless NOMAD_ADDR names another
+         server than the context
 
-    Where a flag or a variable names a server, the context in use doesn't count: its token goes to no other cluster.
+    Where a flag or VOLSTORE_ADDR names a server, the context in use doesn't count: its token goes to no other cluster.
     With both --context and --address, a command warns unless TLS proves that the server is of the context's cluster.
 
     Contexts are in ~/.config/volstore/contexts.json ($XDG_CONFIG_HOME), which only you can read.
@@ -142,7 +144,7 @@ def use(name: str) -> None:
     contexts.current = name
     save(contexts)
     echo(f"Context {name} is in use")
-    for variable in ("VOLSTORE_CONTEXT", "VOLSTORE_ADDR", "NOMAD_ADDR"):
+    for variable in ("VOLSTORE_CONTEXT", "VOLSTORE_ADDR"):
         if os.environ.get(variable):
             complain(f"Warning: {variable} is set, and takes precedence")
 

@@ -422,7 +422,8 @@ def _connection(given: Mapping[str, Any], warn: Callable[[str], None] = lambda t
     if not (name := given.get("context")):
         return from_environment(os.environ, given, contexts.in_use(os.environ, given))
     context = contexts.with_learnt_servers(contexts.load().find(name))
-    connection = from_environment(os.environ, context | {option: value for option, value in given.items() if value})
+    flags = {option: value for option, value in given.items() if value}
+    connection = from_environment(os.environ, context | flags, context)
     if warning := contexts.check_destination(name, Connection(**context), connection):
         warn(f"Warning: {warning}")
     return connection

@@ -63,25 +63,35 @@ def from_environment(
     otherwise: Mapping[str, str] | None = None,
 ) -> Connection:
     """Build a connection. Each value comes from the first of these that has it: the arguments in `given`, the
-    VOLSTORE_* variables, Nomad's variables, and `otherwise`.
+    VOLSTORE_* variables, `otherwise`, and Nomad's variables. If NOMAD_ADDR names a server that `otherwise` doesn't,
+    Nomad's variables describe another cluster, and none of them counts.
 
     Empty values count as not set. White space and a byte order mark around a token are dropped. Raises BadAddress for a
     value that isn't UTF-8.
     """
+    ours, nomads = _variables(environ, "VOLSTORE_"), _variables(environ, "NOMAD_")
+    chosen, theirs = (otherwise or {}).get("address"), nomads["address"]
+    if chosen and theirs and theirs.rstrip("/") not in (address.rstrip("/") for address in chosen.split(",")):
+        nomads = {}
+    sources: list[Mapping[str, str | None]] = [given or {}, ours, otherwise or {}, nomads]
     found = {}
     for field in Connection.__dataclass_fields__:
-        variable = "ADDR" if field == "address" else field.upper()
-        value = (given or {}).get(field) or environ.get(f"VOLSTORE_{variable}") or environ.get(f"NOMAD_{variable}")
-        value = value or (otherwise or {}).get(field)
+        value = next((source[field] for source in sources if source.get(field)), None)
         if value:
             found[field] = bare_token(value) if field == "token" else value
             try:
                 found[field].encode()
             except UnicodeEncodeError:
                 raise BadAddress(f"the {field.replace('_', ' ')} given is not UTF-8") from None
-    if (given or {}).get("capath") and not (given or {}).get("cacert"):
-        found.pop("cacert", None)  # A capath from an argument wins over a cacert from a variable.
+    trust = next((source for source in sources if source.get("cacert") or source.get("capath")), {})
+    if not trust.get("cacert"):
+        found.pop("cacert", None)  # A capath wins over a cacert from a later source.
     return Connection(**found)
+
+
+def _variables(environ: Mapping[str, str], prefix: str) -> dict[str, str]:
+    names = {field: "ADDR" if field == "address" else field.upper() for field in Connection.__dataclass_fields__}
+    return {field: environ.get(prefix + name, "") for field, name in names.items()}
 
 
 def servers_of(connection: Connection) -> tuple[str, ...]:

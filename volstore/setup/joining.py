@@ -175,9 +175,8 @@ def keep_context(machine: Machine, role: str, addresses: Iterable[str], secret: 
         echo(f"To use it: export XDG_CONFIG_HOME={shlex.quote(str(machine.directory))}")
     elif known.current not in (name, f"server-{cluster}"):
         echo(f"To use it: volstore context use {name}")
-    for variable in ("VOLSTORE_ADDR", "NOMAD_ADDR"):
-        if os.environ.get(variable):
-            complain(f"Warning: {variable} is set, and takes precedence over the context")
+    if os.environ.get("VOLSTORE_ADDR"):
+        complain("Warning: VOLSTORE_ADDR is set, and takes precedence over the context")
 
 
 def _works_here(machine: Machine, context: Mapping[str, str]) -> bool:
