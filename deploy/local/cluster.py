@@ -164,7 +164,7 @@ def _sample(addresses: str) -> Heartbeats:
     def report(id: str) -> float:
         return float(patient.put(f"/v1/node/{id}", nodes[id])["HeartbeatTTL"]) / 1e9
 
-    beats = Heartbeats(SyncClient(Connection(addresses), timeout=2.0), report)
+    beats = Heartbeats(SyncClient(Connection(addresses), timeout=2.0, patience=0), report)
     for id in nodes:
         beats.expect(id, report(id))
     return beats

@@ -21,7 +21,7 @@ async def _by_aiohttp(connection: Connection, method: str, path: str, seconds: f
 
 
 async def _blocking(connection: Connection, method: str, path: str, seconds: float = 60.0, **parameters: str) -> Any:
-    return await asyncio.to_thread(SyncClient(connection, seconds).request, method, path, parameters)
+    return await asyncio.to_thread(SyncClient(connection, seconds, patience=0).request, method, path, parameters)
 
 
 @pytest.fixture(params=[_by_aiohttp, _blocking])

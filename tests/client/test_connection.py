@@ -77,7 +77,7 @@ async def test_an_address_needs_no_scheme(server: RecordedServer, ask: Ask) -> N
 )
 def test_an_address_that_is_none_is_refused_with_an_example(address: str) -> None:
     with pytest.raises(BadAddress, match="bad address"):
-        SyncClient(Connection(address))
+        SyncClient(Connection(address), patience=0)
 
 
 async def test_a_client_with_a_bad_address_leaves_nothing_open() -> None:
@@ -274,7 +274,7 @@ def test_the_blocking_client_reads_certificates_once(monkeypatch: pytest.MonkeyP
 
     monkeypatch.setattr(ssl, "create_default_context", create)
     [port] = free_ports(1)
-    client = SyncClient(Connection(f"https://127.0.0.1:{port}"))
+    client = SyncClient(Connection(f"https://127.0.0.1:{port}"), patience=0)
     for _ in range(2):
         with pytest.raises(Unreachable):
             client.get("/v1/volumes")
@@ -301,7 +301,7 @@ async def test_volstore_is_known_behind_a_proxy_that_names_itself_too() -> None:
         writer.close()
 
     async def both(connection: Connection, method: str, path: str, seconds: float) -> None:
-        plain = SyncClient(connection)
+        plain = SyncClient(connection, patience=0)
         await asyncio.to_thread(plain.get, path)
         async with Client(connection, patience=0.0) as client:
             await client.request(method, path)

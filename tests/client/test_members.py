@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from tests.http.conftest import Api, serve, volume
-from volstore.client import BadAddress, Client, Connection, HttpError, Unreachable, Volume
+from volstore.client import BadAddress, Client, Connection, HttpError, SyncClient, Unreachable, Volume
 from volstore.client.errors import broken, refused
 from volstore.client.exchange import Answer, Request
 from volstore.client.over_aiohttp import OverAiohttp
@@ -298,3 +298,15 @@ async def test_a_member_that_joined_later_is_known_before_the_first_is_lost(monk
     await client.ask("GET", "/v1/nodes")
     alive.remove("a")
     assert (await client.ask("GET", "/v1/nodes")).server == B
+
+
+def test_the_blocking_client_rides_through_an_election_by_default(monkeypatch):
+    statuses = [503, 503, 503, 200]
+
+    async def send(self, server, request):
+        return Answer(server, 403 if "members" in request.target else statuses.pop(0), {"Server": "volstore"}, b"")
+
+    monkeypatch.setattr("volstore.client.over_http_client.OverHttpClient.send", send)
+    monkeypatch.setattr("volstore.client.members.pause_after", lambda rounds: 0.001 * rounds)
+    SyncClient(Connection("a")).deregister("v")
+    assert statuses == []

@@ -204,7 +204,7 @@ class Fleet:
         """The first answer of a server; None where none has one."""
         for server in self.servers:
             with contextlib.suppress(ClientError):
-                return SyncClient(Connection(server.url, **self.identity), timeout=10).request(
+                return SyncClient(Connection(server.url, **self.identity), timeout=10, patience=0).request(
                     method, path, parameters, body
                 )
         return None
@@ -254,7 +254,7 @@ class Fleet:
         folders = {*(server.folder for server in self.servers), *(host.root for host in self.hosts)}
         texts = {str(file): text for folder in folders for file, text in contents(folder).items()}
         for server in self.servers:
-            client = SyncClient(Connection(server.url, **self.identity))
+            client = SyncClient(Connection(server.url, **self.identity), patience=0)
             texts[f"metrics of {server.name}"], _ = client.transfer("GET", "/v1/metrics?format=prometheus")
         return [name for name, text in texts.items() if SECRET.encode() in text]
 

@@ -22,7 +22,7 @@ SNAPSHOT = "/v1/operator/snapshot"
 @needs_root
 def test_a_host_that_joined_after_the_backup_keeps_its_volume(fleet: Fleet) -> None:
     (server,), early, late = fleet.servers, fleet.host("h1"), fleet.host("h2")
-    client = SyncClient(Connection(server.url))
+    client = SyncClient(Connection(server.url), patience=0)
     early.start()
     until(lambda: fleet.node(early.id), early.text)
     fleet.volume()
@@ -52,7 +52,7 @@ def test_a_host_that_joined_after_the_backup_keeps_its_volume(fleet: Fleet) -> N
 def test_a_silent_host_keeps_a_volume_whose_claim_was_lost(tmp_path: Path, way: str) -> None:
     with fleet_of(tmp_path) as fleet:  # its storage lets any number of hosts mount a volume
         (server,), other, silent = fleet.servers, fleet.host("h1"), fleet.host("h2")
-        client, data = SyncClient(Connection(server.url)), server.folder / server.name
+        client, data = SyncClient(Connection(server.url), patience=0), server.folder / server.name
         if way == "recover":
             other.start()
         else:

@@ -52,7 +52,7 @@ def test_with_tls_and_access_control_a_node_needs_a_token_once_and_a_policy_to_m
             until(lambda: fleet.ask("GET", "/v1/volumes/usage")["Measured"], host.text)
             metrics = str(fleet.ask("GET", "/v1/metrics"))
             assert ("volume.used_bytes" in metrics, "db1" in metrics) == (True, False)
-            joiner = SyncClient(Connection(servers[0].url, token=token["SecretID"], cacert=str(ca)))
+            joiner = SyncClient(Connection(servers[0].url, token=token["SecretID"], cacert=str(ca)), patience=0)
             for method, path in (("PUT", f"/v1/node/{host.id}/usage"), ("GET", "/v1/volumes/usage")):
                 with pytest.raises(HttpError, match="Permission denied"):
                     joiner.request(method, path, {}, {} if method == "PUT" else None)

@@ -21,7 +21,7 @@ async def test_a_killed_member_costs_no_write_does_none_twice_and_ends_no_watch(
                 node.start()
             await add_plugin(session, (await formed(session, nodes)).url)
             lost = nodes[0]  # the only address that is given
-            known = SyncClient(Connection(lost.url))
+            known = SyncClient(Connection(lost.url), patience=0)
             await until(lambda: len(members_of(known)) == 3, what="the addresses of all members")
             async with Client(Connection(lost.url), patience=120.0) as client:
                 written = [0] * WRITERS

@@ -104,7 +104,7 @@ async def test_a_pipe_gets_each_state_once_also_from_another_member(tmp_path: Pa
                 node.start()
             await add_plugin(session, (await formed(session, nodes)).url)
             await register(session, nodes[1], "first")
-            client = SyncClient(Connection(nodes[0].url))
+            client = SyncClient(Connection(nodes[0].url), patience=0)
             await until(lambda: len(members_of(client)) == 3, what="the addresses of all members")
             out, complaints = tmp_path / "out", tmp_path / "complaints"
             with watching_into(out, complaints, nodes[0].url) as watching:
@@ -139,7 +139,7 @@ async def test_the_other_members_are_known_once_the_first_state_shows(tmp_path: 
     with agents(tmp_path, 3) as nodes:
         for node in nodes:
             node.start()
-        client = SyncClient(Connection(nodes[0].url))
+        client = SyncClient(Connection(nodes[0].url), patience=0)
         async with aiohttp.ClientSession() as session:
             await formed(session, nodes)
         await until(lambda: len(members_of(client)) == 3, what="the addresses of all members")

@@ -157,14 +157,14 @@ def ask_far_back(client: SyncClient, ask: Callable[[SyncClient], T]) -> T:
     """Call `ask` with this server, and then with the other members, until the log of one reaches back far enough.
     Raises ClientError."""
     try:
-        return ask(SyncClient(client.connection, timeout=BUILDING))
+        return ask(SyncClient(client.connection, timeout=BUILDING, patience=0))
     except HttpError as error:
         if error.status != HTTPStatus.GONE:
             raise
         with suppress(ClientError):  # The caller may have no right to list the members.
             for member in members_of(client).values():
                 with suppress(ClientError):
-                    return ask(SyncClient(member.connection, timeout=BUILDING))
+                    return ask(SyncClient(member.connection, timeout=BUILDING, patience=0))
         raise
 
 
@@ -282,7 +282,7 @@ def restore(client: SyncClient, file: str, yes: bool, **said: bool) -> None:
 def _preview(client: SyncClient, query: str, content: bytes) -> dict[str, Any] | None:
     """Ask what the restore would change. Returns None if the server is too old to tell. Raises ClientError."""
     try:
-        patient = SyncClient(client.connection, timeout=BUILDING)
+        patient = SyncClient(client.connection, timeout=BUILDING, patience=0)
         answer, _ = patient.transfer("PUT", f"/v1/operator/snapshot/preview?{query}".rstrip("?"), content)
     except HttpError as error:
         if error.status != HTTPStatus.NOT_FOUND:

@@ -206,7 +206,7 @@ def _print_cluster() -> None:
 
     try:
         connection = from_environment(os.environ, {}, contexts.in_use(os.environ, {}))
-        peers = SyncClient(connection).get("/v1/operator/node")["peers"]
+        peers = SyncClient(connection, patience=0).get("/v1/operator/node")["peers"]
         echo(printed_file(connection, [peer["server"] for peer in peers]))
     except ClientError as error:
         raise Failed(f"Error: the cluster can't be asked: {error}; run this as root on one of its servers") from None

@@ -373,7 +373,11 @@ def _id_of(client: SyncClient, text: str) -> str:
     except ValueError as error:
         raise click.UsageError(str(error)) from None
     try:
-        return str(SyncClient(replace(client.connection, token=token.secret)).get("/v1/acl/token/self")["AccessorID"])
+        return str(
+            SyncClient(replace(client.connection, token=token.secret), patience=0).get("/v1/acl/token/self")[
+                "AccessorID"
+            ]
+        )
     except HttpError as error:
         if error.status != 403:
             raise

@@ -403,7 +403,8 @@ def connected(function: Callable[..., Any]) -> Callable[..., Any]:
 
     @functools.wraps(function)
     def command(*args: Any, **kwargs: Any) -> Any:
-        client = SyncClient(_connection(kwargs, complain), warn=show_warnings)
+        # Without patience, a person at a terminal sees at once that no server runs.
+        client = SyncClient(_connection(kwargs, complain), warn=show_warnings, patience=0)
         for name in (*_FIELDS, "context", "no_color"):
             del kwargs[name]
         return function(*args, client=client, **kwargs)
@@ -491,7 +492,7 @@ def complete_ids(path: str, *, prefixes: bool = True, **parameters: str) -> Call
 
     def complete(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
         try:
-            client = SyncClient(_connection(ctx.params), timeout=1.0)
+            client = SyncClient(_connection(ctx.params), timeout=1.0, patience=0)
             listed = client.get(path, prefix=incomplete if prefixes else "", **parameters)
         # Errors are dropped, because a message would end up in the middle of the user's command line.
         except (ClientError, Failed):

@@ -95,7 +95,7 @@ class _NotingClient(SyncClient):
     """A client that records reads and errors."""
 
     def __init__(self, connection: Connection) -> None:
-        super().__init__(connection, _SILENCE)
+        super().__init__(connection, _SILENCE, patience=0)
         self.reads: dict[_Read, _Answer] = {}
         self.polls = False
         """True if the command has read an answer without an index, which no blocking query can wait for."""
@@ -210,7 +210,9 @@ class _Watch:
 def _other_members(client: SyncClient) -> list[Connection]:
     """List the other members, as far as the server knows them and the caller may see them."""
     try:
-        found = [member.connection for member in members_of(SyncClient(client.connection, _SILENCE)).values()]
+        found = [
+            member.connection for member in members_of(SyncClient(client.connection, _SILENCE, patience=0)).values()
+        ]
     except ClientError:  # If the server is lost, the other requests will notice.
         return []
     return [connection for connection in found if connection.address != client.connection.address]
@@ -246,7 +248,7 @@ class _Changes:
 
     def _ask(self, connection: Connection, read: _Read, known: _Answer) -> None:
         (path, parameters), (value, index) = read, known
-        client, began = SyncClient(connection, _SILENCE), time.monotonic()
+        client, began = SyncClient(connection, _SILENCE, patience=0), time.monotonic()
         try:
             found, headers = client.ask("GET", path, {**dict(parameters), "index": index, "wait": _WAIT})
         except ClientError as error:

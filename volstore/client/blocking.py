@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from http.client import HTTPResponse
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
-from volstore.client.client import TIMEOUT, Client, Kind, Mode, Progress
+from volstore.client.client import PATIENCE, TIMEOUT, Client, Kind, Mode, Progress
 from volstore.client.connection import Connection, from_environment, ports_of, servers_of
 from volstore.client.errors import Unreachable
 from volstore.client.exchange import WARNING, Answer, Headers, Request, accepted, request_of
@@ -32,12 +32,11 @@ class SyncClient:
         self,
         connection: Connection | None = None,
         timeout: float = TIMEOUT,
-        patience: float = 0.0,
+        patience: float = PATIENCE,
         *,
         warn: Callable[[str], None] | None = None,
     ) -> None:
-        """The arguments are as for `Client`. But `patience` is 0 by default, because people at a terminal want to see
-        at once what is wrong."""
+        """The arguments are as for `Client`."""
         self.connection = from_environment() if connection is None else connection
         self._timeout, self._warn = timeout, warn
         self._transport = OverHttpClient(self.connection)
@@ -280,9 +279,10 @@ class SyncClient:
 
 
 def members_of(client: SyncClient) -> dict[str, SyncClient]:
-    """Return a client for each member of the cluster, by the member's name. Raises ClientError."""
+    """Return a client for each member of the cluster, by the member's name. Each asks only its own member, and
+    only once. Raises ClientError."""
     found = connections(client.get(MEMBERS), client.connection, servers_of(client.connection)[0])
-    return {name: SyncClient(connection) for name, connection in found.items()}
+    return {name: SyncClient(connection, patience=0) for name, connection in found.items()}
 
 
 def _each(changes: AsyncGenerator[T]) -> Iterator[T]:

@@ -43,7 +43,9 @@ class Follower:
         lost: Callable[[str], None] = lambda why: None,
     ) -> None:
         given = client.connection
-        self._clients = [SyncClient(replace(given, address=address), SILENCE) for address in addresses_in(given)]
+        self._clients = [
+            SyncClient(replace(given, address=address), SILENCE, patience=0) for address in addresses_in(given)
+        ]
         self._topics = [("topic", topic) for topic in topics]
         self._start = start
         self._next = 0
@@ -144,7 +146,7 @@ class Follower:
                 self._lost(f"only {address} is followed, as the other members can't be asked for: {error}")
             return
         known = {client.connection.address: client.connection for client in (first, *members.values(), *earlier)}
-        self._clients = [SyncClient(connection, SILENCE) for connection in known.values()][:_MOST_MEMBERS]
+        self._clients = [SyncClient(connection, SILENCE, patience=0) for connection in known.values()][:_MOST_MEMBERS]
 
 
 def _is_final(error: Exception) -> bool:

@@ -75,7 +75,7 @@ def join(token: JoinToken, body: Mapping[str, str]) -> tuple[bytes, Any]:
         pinned.write(pem_of(authority))
         pinned.flush()
         connection = Connection(",".join(urls(token.servers)), token.secret, cacert=pinned.name)
-        client = SyncClient(connection, _SECONDS)
+        client = SyncClient(connection, _SECONDS, patience=0)
         try:
             authorities = client.get(_AUTHORITY)["Certificates"].encode()
             return authorities, client.put(f"/v1/join/{token.role}", body)
@@ -113,7 +113,7 @@ def _pinned_authority(token: JoinToken) -> tuple[x509.Certificate, float]:
     reasons, unanswered = [], 0
     for url in urls(token.servers):
         try:
-            answer = SyncClient(Connection(url, skip_verify="true"), _SECONDS).get(_AUTHORITY)
+            answer = SyncClient(Connection(url, skip_verify="true"), _SECONDS, patience=0).get(_AUTHORITY)
             for certificate in x509.load_pem_x509_certificates(str(answer["Certificates"]).encode()):
                 if fingerprint(certificate) == token.pin:
                     return certificate, time.time() - answer["Time"] if "Time" in answer else 0

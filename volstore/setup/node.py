@@ -122,7 +122,9 @@ class NodeSetup:
         """Make a client for the node's servers. It uses the node's own token, unless a `secret` is given."""
         known = self._servers() if (self._state / "servers").exists() else []
         servers = ",".join(dict.fromkeys([*known, *settings.servers]))
-        return SyncClient(Connection(servers, secret or secret_in(self._secret), cacert=str(self._machine.ca)))
+        return SyncClient(
+            Connection(servers, secret or secret_in(self._secret), cacert=str(self._machine.ca)), patience=0
+        )
 
     def _class_maker(self, settings: NodeSettings) -> SyncClient | None:
         """Make a client whose token may create a class: the token of a server on this machine, or else the join token.
@@ -167,7 +169,7 @@ class NodeSetup:
         expired."""
         connection = Connection(",".join(present.servers), secret_in(self._secret), cacert=str(self._machine.ca))
         try:
-            SyncClient(connection).get("/v1/acl/token/self")
+            SyncClient(connection, patience=0).get("/v1/acl/token/self")
         except ClientError:
             return False  # The join that follows reports the cause.
         return True

@@ -25,7 +25,7 @@ async def test_a_node_is_heard_when_it_is_due_and_reported_again_when_it_is_forg
         reported.append(id)
         return 1.0
 
-    beats = Heartbeats(SyncClient(Connection(server.url)), report)
+    beats = Heartbeats(SyncClient(Connection(server.url), patience=0), report)
     beats.expect("n1", 1000.0)
     beats.expect("down", 0.0)
     await asyncio.to_thread(beats.beat)

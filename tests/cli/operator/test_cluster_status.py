@@ -116,7 +116,9 @@ async def test_a_running_server_without_a_node_is_named_if_other_servers_are_nod
     def show() -> None:
         for number, name in enumerate(nodes, 1):
             Host(url, number, name, "san")
-        show_cluster(SyncClient(Connection(url)), {"a": "leader", "b": "alive", "c": "alive", "d": "failed"})
+        show_cluster(
+            SyncClient(Connection(url), patience=0), {"a": "leader", "b": "alive", "c": "alive", "d": "failed"}
+        )
 
     await asyncio.to_thread(show)
     said = re.findall("No node runs on (.*), so .* `volstore setup server`", capsys.readouterr().out)

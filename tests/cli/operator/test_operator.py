@@ -384,7 +384,7 @@ async def test_a_backup_goes_to_a_bucket_and_back(
         assert refused.stderr == f"{to} is a folder of backups; its newest one is {address}\n"
         assert "restored, at index" in (await cli("operator", "snapshot", "restore", address)).stdout
         assert (await cli("operator", "backup", "prune", "-keep=1h", to)).stdout == ""
-        content, meta = (await asyncio.to_thread(backups.fetch, SyncClient()))[:2]
+        content, meta = (await asyncio.to_thread(backups.fetch, SyncClient(patience=0)))[:2]
         monkeypatch.setattr(backups, "fetch", lambda *_, **__: (content, replace(meta, key="0a"), ""))
         assert (await cli("operator", "snapshot", "save", f"{to}/sealed.snap")).stderr == ""
         missing = await cli("operator", "snapshot", "save", "s3://nowhere/x.snap")

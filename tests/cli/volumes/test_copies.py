@@ -130,7 +130,7 @@ async def test_a_partly_written_copy_is_not_offered(serve, cli):
 
 
 async def test_the_client_chooses_a_copy_only_with_consent_to_the_present_state(serve):
-    machine, client = serve(troubles.split_brain()), SyncClient()
+    machine, client = serve(troubles.split_brain()), SyncClient(patience=0)
     seen = await asyncio.to_thread(client.copies, "v")
     assert [(copy.node_name, copy.fault) for copy in seen.copies] == [("a", "split-brain"), ("b", "")]
     for epoch, accepts, status in ((seen.epoch, False, 400), (seen.epoch - 1, True, 412)):
@@ -177,7 +177,7 @@ async def test_a_removal_says_how_to_get_a_second_copy_again(serve, cli):
 
 async def test_a_rolling_reboot_waits_for_the_copies_that_can_return(serve):
     machine, expected = serve(troubles.catching_up()), {("ext-v", "a")}
-    wait = partial(asyncio.to_thread, health._wait, [SyncClient()], "", {}, timeout=0)
+    wait = partial(asyncio.to_thread, health._wait, [SyncClient(patience=0)], "", {}, timeout=0)
     with pytest.raises(health.Failed, match="the copy of volume v on b is catching up, 40%"):
         await wait(copies=expected)
     catch_up(machine)

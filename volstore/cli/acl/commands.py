@@ -505,7 +505,7 @@ def bootstrap(client: SyncClient, file: str, secret_file: Path | None, form: For
     """
     # The request is sent without a token. It needs none, and a token of another cluster, or from before a reset, would
     # be refused.
-    anonymous = SyncClient(for_getting_a_token(client.connection))
+    anonymous = SyncClient(for_getting_a_token(client.connection), patience=0)
     body = {"BootstrapSecret": read_parsed(file, parse_token)} if file else {}
     show_token(lambda: anonymous.put("/v1/acl/bootstrap", body), "bootstrapping", form, secret_file)
 

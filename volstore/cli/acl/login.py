@@ -46,7 +46,7 @@ def login(client: SyncClient, file: str, method: str, callback: str, form: Form)
     By a method of type OIDC a browser opens. By one of type JWT the signed token is in FILE (- is stdin).
     """
     # The login is sent without a token, because an old token that has expired would be refused.
-    client = SyncClient(for_getting_a_token(client.connection))
+    client = SyncClient(for_getting_a_token(client.connection), patience=0)
     with failing("logging in"):
         found = _method(client, method, "JWT" if file else "")
         if found["Type"] == "JWT":

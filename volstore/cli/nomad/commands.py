@@ -96,7 +96,7 @@ def nomad(
         )
     assumed = {"AccessMode": access_mode, "AttachmentMode": attachment_mode}
     definitions = _definitions(files) if files else {}
-    origin = Nomad(SyncClient(replace(source, namespace="")), namespace)
+    origin = Nomad(SyncClient(replace(source, namespace=""), patience=0), namespace)
     copy = Copy(origin, client, definitions, assumed)
     follower = Follower(origin, copy)
     try:

@@ -102,7 +102,7 @@ def _restart_server(machine: Machine) -> None:
     try:
         config = load({}, {}, hostname=socket.gethostname(), config_file=str(machine.etc / "volstore.toml"))[0]
         secret = read_text(machine.etc / "admin-token").strip()
-        own = SyncClient(Connection(f"https://{config.http_advertise}", secret, cacert=str(machine.ca)))
+        own = SyncClient(Connection(f"https://{config.http_advertise}", secret, cacert=str(machine.ca)), patience=0)
         restart_in_turn(
             without(own, config.name),
             config.name,
