@@ -8,17 +8,17 @@ import pytest
 
 from tests.core.acl.access import put_policy
 from tests.core.machine import Machine
-from volstore.api.login.binding import Bound, bind, check_template, known_of, selector, token_name
+from volstore.api.login.binding import Bound, UnusableClaim, bind, check_template, known_of, selector, token_name
 from volstore.core.acl.commands import PutAclRole
 from volstore.core.acl.methods import PutAuthMethod, PutBindingRule
 from volstore.core.acl.rows import MethodConfig
 
 CONFIG = MethodConfig(
     public_keys=("k",),
-    claims={"sub": "user", "/org/team": "team", "admin": "admin", "gone": "gone", "groups": "no_text"},
+    claims={"sub": "user", "/org/team": "team", "admin": "admin", "gone": "gone", "groups": "as_text"},
     list_claims={"groups": "groups", "sub": "alone"},
 )
-CLAIMS: dict[str, Any] = {"sub": "ann", "org": {"team": "storage"}, "admin": True, "groups": ["a", "b", {"c": 1}]}
+CLAIMS: dict[str, Any] = {"sub": "ann", "org": {"team": "storage"}, "admin": True, "groups": ["a", "b", ""]}
 
 
 def bound(*rules: tuple[str, str, str], claims: dict[str, Any] = CLAIMS) -> Bound:
@@ -41,7 +41,7 @@ def test_claims_are_taken_by_name_or_pointer_and_others_are_left_out() -> None:
     machine = Machine()
     machine.done(PutAuthMethod("m", "JWT", "local", 3600 * 10**9, CONFIG, b"k"))
     known = known_of(machine.state.access.methods.rows["m"], CLAIMS)
-    assert known.value == {"user": "ann", "team": "storage", "admin": "true"}
+    assert known.value == {"user": "ann", "team": "storage", "admin": "true", "as_text": '["a","b",""]'}
     assert known.list == {"groups": ("a", "b"), "alone": ("ann",)}
 
 
@@ -53,6 +53,8 @@ def test_claims_are_taken_by_name_or_pointer_and_others_are_left_out() -> None:
         (('"b" in list.groups and value.admin == "true"', "policy", "${value.user}"), ("ann",), ()),
         (("", "role", "${value.team}"), (), ("1",)),
         (("value.user == bob", "policy", "everybody"), (), ()),
+        (('"b" not in value.as_text', "policy", "everybody"), (), ()),
+        (('"c" not in value.as_text', "policy", "everybody"), ("everybody",), ()),
         (("", "policy", "none"), (), ()),
         (("", "role", "everybody"), (), ()),
         (("", "policy", "${value.gone}"), (), ()),
@@ -108,3 +110,21 @@ def test_a_pointer_may_name_a_place_in_a_list():
     machine.done(PutAuthMethod("m", "JWT", "local", 3600 * 10**9, config, b"k"))
     known = known_of(machine.state.access.methods.rows["m"], {"emails": ["first", {"at": "second"}]})
     assert known.value == {"v0": "first", "v1": "second"}
+
+
+@pytest.mark.parametrize(
+    "claim", [{"admin": {"a": 1}}, {"admin": float("inf")}, {"groups": ["a", {"c": 1}]}, {"groups": [None]}]
+)
+def test_a_mapped_claim_that_no_selector_can_test_is_refused(claim):
+    with pytest.raises(UnusableClaim, match=f"its claim '{next(iter(claim))}'"):
+        bound(claims=CLAIMS | claim)
+
+
+def test_a_claim_that_is_null_or_not_mapped_stops_no_login():
+    assert bound(("", "policy", "ann"), claims=CLAIMS | {"admin": None, "address": {"town": "x"}}).policies == ("ann",)
+
+
+def test_a_claim_keeps_its_capitals_in_a_selector_but_not_in_a_bind_name():
+    claims = CLAIMS | {"org": {"team": "Storage"}, "admin": 7.0}
+    rule = ('value.team == Storage and value.admin == "7"', "policy", "${value.team}")
+    assert bound(rule, claims=claims).policies == ("storage",)

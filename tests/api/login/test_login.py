@@ -16,6 +16,8 @@ from tests.api.acl.helpers import Behind
 from tests.api.login.helpers import CONFIG, OIDC, REDIRECT, provider
 from tests.http.conftest import Api
 from tests.http.guarded import DENIED, MANAGEMENT, client, served, with_token
+from volstore.api.login import signed
+from volstore.api.login.provider import Providers
 from volstore.core.acl.methods import DeleteBindingRule, PutBindingRule
 from volstore.core.acl.rows import GrantedToken
 from volstore.core.acl.tables import ONE_FAMILY
@@ -263,3 +265,41 @@ async def test_failed_logins_do_not_fill_the_log(api: Api) -> None:
         for _ in range(10):
             assert (await post(api, "login", {"AuthMethodName": "ci", "LoginToken": "x"}))[0] == 401
     assert [line["event"] for line in logged].count("login_refused") == 4
+
+
+async def test_a_mapped_claim_that_is_an_object_gets_no_token(api: Api) -> None:
+    claims = {"user": {"name": "ann"}, "exp": int(time.time()) + 60}
+    token = jwt.encode({"alg": "ES256"}, claims, await programs(api))
+    status, text = await post(api, "login", {"AuthMethodName": "ci", "LoginToken": token})
+    assert (status, "its claim 'user' holds a value that is no text" in text) == (401, True)
+
+
+@pytest.mark.slow
+async def test_a_provider_that_announces_iss_must_be_named_in_the_callback(api: Api, provider: str, monkeypatch):
+    discover = Providers.discover
+
+    async def announcing(*arguments):
+        return await discover(*arguments) | {"authorization_response_iss_parameter_supported": True}
+
+    monkeypatch.setattr(Providers, "discover", announcing)
+    await make(api, provider)
+    back = browse((await begin(api))[1]["AuthURL"])
+    status, text = await complete(api, back)
+    assert (status, "lacks the parameter iss" in text) == (401, True)
+    assert (await complete(api, back, Iss=provider))[0] == 200
+
+
+@pytest.mark.slow
+async def test_the_user_info_wins_over_the_id_token_except_for_the_issuer(api: Api, provider: str, monkeypatch):
+    ask = signed.ask
+
+    async def with_other_user_info(url, *arguments, **options):
+        answer = await ask(url, *arguments, **options)
+        return answer | {"email": "new@example.org", "iss": "another"} if url.endswith("userinfo") else answer
+
+    monkeypatch.setattr(signed, "ask", with_other_user_info)
+    await make(api, provider, ClaimMappings={"email": "email", "iss": "iss"})
+    selector = f'value.email == "new@example.org" and value.iss == "{provider}"'
+    rule = {"AuthMethod": "sso", "Selector": selector, "BindType": "management"}
+    assert (await post(api, "binding-rule", rule, MANAGEMENT))[0] == 200
+    assert (await complete(api, browse((await begin(api))[1]["AuthURL"])))[1]["Type"] == "management"

@@ -103,12 +103,12 @@ async def test_a_token_for_somebody_is_not_for_a_method_that_names_no_audience()
     assert (await check(signed({name: GOOD[name] for name in ("iss", "sub", "exp")}), nobody))["sub"] == "ann"
 
 
-async def test_leeways_are_added_to_the_clocks() -> None:
-    late = signed({**GOOD, "exp": NOW - 100})
-    assert await check(late, replace(CONFIG, expiration_leeway=60 * 10**9))
-    assert await check(late, replace(CONFIG, clock_leeway=101 * 10**9))
-    early = signed({**GOOD, "nbf": NOW + 100})
-    assert await check(early, replace(CONFIG, not_before_leeway=60 * 10**9))
+@pytest.mark.parametrize("time", [{"exp": NOW - 100}, {"nbf": NOW + 100}, {"iat": NOW + 100}])
+async def test_only_the_clocks_leeway_extends_a_tokens_times(time) -> None:
+    token, hour = signed({**GOOD, **time}), 3600 * 10**9
+    assert await check(token, replace(CONFIG, clock_leeway=101 * 10**9))
+    with pytest.raises(Unverified, match=r"has expired|isn't valid yet"):
+        await check(token, replace(CONFIG, expiration_leeway=hour, not_before_leeway=hour))
 
 
 @pytest.mark.filterwarnings("ignore:EdDSA is deprecated")  # when it signs here

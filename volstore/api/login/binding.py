@@ -3,6 +3,8 @@ the roles and policies of the binding rules whose selectors match those claims."
 
 from __future__ import annotations
 
+import json
+import math
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -50,15 +52,24 @@ class Bound(Struct, frozen=True):
     management: bool = False
 
 
+class UnusableClaim(Exception):
+    """A mapped claim has a type that selectors can't test; the text names the claim."""
+
+
 def known_of(method: AuthMethod, claims: Mapping[str, Any]) -> Known:
-    """Give the claims the names that the method maps them to. Missing claims, and claims of a wrong type, are left
-    out."""
-    values = {name: _text(_claim(claims, claim)) for claim, name in method.config.claims.items()}
-    lists = {name: _texts(_claim(claims, claim)) for claim, name in method.config.list_claims.items()}
-    return Known(
-        {name: value for name, value in values.items() if value is not None},
-        {name: texts for name, texts in lists.items() if texts is not None},
-    )
+    """Give the claims the names that the method maps them to. Missing claims are left out.
+
+    Raises UnusableClaim. Leaving such a claim out would let it pass a selector with `not in` or `!=`.
+    """
+    known = Known()
+    for claim, name in method.config.claims.items():
+        if (value := _claim(claims, claim)) is not None:
+            known.value[name] = _text(claim, value)
+    for claim, name in method.config.list_claims.items():
+        if (value := _claim(claims, claim)) is not None:
+            texts = (_text(claim, item) for item in (value if isinstance(value, list) else [value]))
+            known.list[name] = tuple(filter(None, texts))
+    return known
 
 
 def _claim(claims: Mapping[str, Any], name: str) -> Any:
@@ -76,16 +87,18 @@ def _claim(claims: Mapping[str, Any], name: str) -> Any:
     return found
 
 
-def _text(value: Any) -> str | None:
-    if isinstance(value, bool):
-        return "true" if value else "false"
-    return str(value) if isinstance(value, str | int | float) else None
-
-
-def _texts(value: Any) -> tuple[str, ...] | None:
-    listed = value if isinstance(value, list) else [value]
-    texts = tuple(text for text in map(_text, listed) if text is not None)
-    return texts if texts or isinstance(value, list) else None
+def _text(claim: str, value: Any) -> str:
+    """Turn a value into text as Nomad does: a number loses its fraction, and a list becomes JSON."""
+    if isinstance(value, str):
+        return value
+    if isinstance(value, int | list):  # This includes true and false.
+        return json.dumps(value, ensure_ascii=False, separators=(",", ":"))
+    if isinstance(value, float) and math.isfinite(value):
+        return str(int(value))
+    raise UnusableClaim(
+        f"its claim {claim!r} holds a value that is no text, number or list: let the auth method map a part of that "
+        "claim, by a pointer such as /CLAIM/FIELD"
+    )
 
 
 class _Any(dict[str, Any]):
@@ -152,10 +165,11 @@ def token_name(method: AuthMethod, known: Known) -> str:
 
 def bind(access: Access, method: AuthMethod, known: Known) -> Bound:
     """Combine all of the method's rules that match the claims in `known`. Roles and policies that don't exist are left
-    out."""
+    out. As in Nomad, a claim goes into the name of a role or policy in lower case."""
     rules, policies, roles, management = [], [], [], False
+    lowered = Known({name: value.lower() for name, value in known.value.items()})
     for rule in sorted((rule for rule in access.rules if rule.method == method.name), key=lambda rule: rule.id):
-        name = filled(rule.bind_name, known)
+        name = filled(rule.bind_name, lowered)
         if name is None or not _takes(rule, known):
             continue
         if rule.bind_type == BIND_MANAGEMENT:

@@ -15,7 +15,7 @@ from volstore.api.acl.bodies import LINE
 from volstore.api.acl.tokens import draw
 from volstore.api.acl.views import AclTokenView, token_view
 from volstore.api.common.views import View, encode
-from volstore.api.login.binding import bind, known_of, token_name
+from volstore.api.login.binding import UnusableClaim, bind, known_of, token_name
 from volstore.api.login.provider import ProviderError, Providers
 from volstore.api.login.signed import Unverified, address, claims_for, verified
 from volstore.core.acl.methods import JWT, OIDC, LogIn
@@ -157,7 +157,10 @@ async def _token_for(call: http.Call, method: AuthMethod, claims: Mapping[str, A
     """Make a new token with the rights that the binding rules give. `share` names the subject's group of tokens; see
     SHARES. Raises ApiError."""
     registry = call.service.registry
-    known = known_of(method, claims)
+    try:
+        known = known_of(method, claims)
+    except UnusableClaim as error:
+        raise _unverified(call, method, error) from None
     bound = bind(registry.state.access, method, known)
     # A subject's new token replaces its oldest, so users must be told apart. If the claims have no subject, the mapped
     # claims serve for that.

@@ -138,15 +138,16 @@ def check(claims: Claims, config: MethodConfig, issuer: str, audiences: tuple[st
     if (audiences or named) and not any(audience in audiences for audience in named if isinstance(audience, str)):
         whom = ", ".join(map(str, named))[:200] or "nobody"
         raise Unverified(f"it is for {whom!r}, which BoundAudiences doesn't name")
+    # Only the clocks' leeway extends a token's times. Nomad uses the other two leeways for times that a token lacks.
     skew = config.clock_leeway or CLOCK_LEEWAY
     expires = _time(claims, "exp")
     if expires is None:
         raise Unverified("it never expires (exp)")
-    if now > expires + skew + config.expiration_leeway:
+    if now > expires + skew:
         raise Unverified("it has expired")
     for name in ("nbf", "iat"):
         begins = _time(claims, name)
-        if begins is not None and now < begins - skew - config.not_before_leeway:
+        if begins is not None and now < begins - skew:
             raise Unverified(f"it isn't valid yet ({name})")
 
 
@@ -212,6 +213,8 @@ async def claims_for(
     found = await providers.discover(config.discovery_url, ca)
     if issuer and issuer != found["issuer"]:
         raise Unverified("another provider answered (RFC 9207)")
+    if not issuer and found.get("authorization_response_iss_parameter_supported") is True:
+        raise Unverified("the callback lacks the parameter iss, which this provider always sends (RFC 9207)")
     form = {"grant_type": "authorization_code", "code": code, "redirect_uri": redirect_uri}
     if config.pkce:
         form["code_verifier"] = _verifier(method, state)
@@ -239,7 +242,7 @@ async def claims_for(
         more = await ask(found["userinfo_endpoint"], ca, headers=bearer)
         if more.get("sub") != claims.get("sub"):
             raise Unverified("the provider's user info is somebody else's (sub)")
-        claims = {**more, **claims}
+        claims |= {name: value for name, value in more.items() if name != "iss"}
     return claims
 
 
