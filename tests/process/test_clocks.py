@@ -93,7 +93,7 @@ async def works(client: Client, nodes: list[Agent]) -> set[int]:
 
 @pytest.mark.parametrize("ahead", [YEARS, -YEARS], ids=["ahead", "behind"])
 @pytest.mark.parametrize("whose", ["follower", "leader", "all"])
-async def test_a_clock_that_is_ten_years_wrong_ends_nothing_and_prolongs_nothing(
+async def test_a_clock_that_is_ten_years_wrong_prolongs_nothing_and_ends_only_tokens_with_a_date(
     tmp_path: Path, whose: str, ahead: int
 ) -> None:
     async with cluster(tmp_path) as (nodes, management):
@@ -107,8 +107,10 @@ async def test_a_clock_that_is_ten_years_wrong_ends_nothing_and_prolongs_nothing
             await jumped(node, management, ahead)
         await write(management, wrong[0], "B", "another key")
         brief, _ = await make_token(management, wrong[0], "6s")
-        assert await works(brief, nodes) == {200}
-        assert await works(hour, nodes) == {200}
+        assert await works(brief, wrong) == {200}
+        assert await works(management, nodes) == {200}
+        for node in nodes:
+            assert await works(hour, [node]) == {403 if node in wrong and ahead > 0 else 200}
         assert await write(management, others[0], "A", "key") == first
         for node in wrong:
             await jumped(node, management, 0)

@@ -149,14 +149,12 @@ def joining_routes(
             return fingerprint(signing.signer(_now())[0])
 
     def check_token(call: http.Call) -> None:
-        """Refuse a join token whose date has passed or whose authority was replaced. The state machine can check
-        neither, because log time stands still while the cluster is off, and the authority is kept in files."""
+        """Refuse a join token whose authority was replaced. The state machine can't check that, because the authority
+        is kept in files."""
         state = call.service.registry.state
         token = call.caller.rights(state).token
         if token is None or token.type not in (joining_commands.SERVER_TYPE, *joining_commands.NODE_TYPES):
             return  # A management token needs no check, and the command itself refuses all other tokens.
-        if state.access.expiration_date(token) <= time.time_ns():
-            raise ApiError(403, f"this join token expired at {go_time(state.access.expiration_date(token))}")
         signing = present()
         if uuid.UUID(token.accessor_id).version == 5:
             is_replaced = token.accessor_id != _token_accessor(signing_pin(), token.secret_hash)

@@ -354,3 +354,33 @@ async def test_an_unknown_token_hinders_neither_a_bootstrap_nor_an_exchange() ->
         for status in (200, 403):
             body = {"OneTimeSecretID": once}
             assert (await api.do("POST", "/v1/acl/token/onetime/exchange", json=body, **stale))[0] == status
+
+
+async def test_tokens_end_at_their_dates_although_log_time_has_stood_still(api: Api, monkeypatch) -> None:
+    async def status(method, path, secret, **options):
+        return (await api.do(method, f"/v1/acl/{path}", **with_token(secret), **options))[0]
+
+    async def offered(secret):
+        answer = (await api.do("POST", "/v1/acl/token/onetime", **with_token(secret)))[2]
+        return {"OneTimeSecretID": answer["OneTimeToken"]["OneTimeSecretID"]}
+
+    async def exchanged(body):
+        return await api.do("POST", "/v1/acl/token/onetime/exchange", json=body)
+
+    short, long = [(await make(api, Type="management", Policies=[], ExpirationTTL=ttl))[1] for ttl in ("1m", "1h")]
+    session = (await exchanged(await offered(short["SecretID"])))[2]["Token"]
+    offers = [await offered(secret) for secret in (short["SecretID"], MANAGEMENT)]
+    assert await status("GET", "tokens", session["SecretID"]) == 200
+
+    now = time.time_ns()
+    monkeypatch.setattr(time, "time_ns", lambda: now + 65 * 10**9)
+    for ended in (short, session):
+        assert await status("GET", "tokens", ended["SecretID"]) == 403
+        assert await status("PUT", "token", ended["SecretID"], json={"Type": "management"}) == 403
+        assert await status("GET", f"token/{ended['AccessorID']}", MANAGEMENT) == 404
+    assert (await exchanged(offers[0]))[0] == 403
+
+    monkeypatch.setattr(time, "time_ns", lambda: now + 601 * 10**9)
+    assert (await exchanged(offers[1]))[0] == 403
+    listed = {one["AccessorID"] for one in (await api.get("/v1/acl/tokens", **with_token(long["SecretID"])))[2]}
+    assert (long["AccessorID"] in listed, short["AccessorID"] in listed) == (True, False)

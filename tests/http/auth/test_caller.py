@@ -26,8 +26,9 @@ def test_a_caller_follows_the_commands_that_make_change_and_remove_its_token():
     assert_is_a_stranger(caller, machine.state)
 
 
-def test_a_token_expires_during_a_request_without_any_command():
+def test_a_token_expires_during_a_request_without_any_command(monkeypatch):
     machine = prepared()
+    monkeypatch.setattr("time.time_ns", lambda: machine.state.stamp)
     put_token(machine, "brief", ttl=60 * SECOND)
     now = machine.state.log_time + 60 * SECOND - 1
     caller = HttpCaller("secret of brief", "127.0.0.1", restricted=True, clock=lambda: now)

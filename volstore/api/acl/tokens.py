@@ -72,11 +72,11 @@ def _list_tokens(call: http.Call) -> http.Query:
     prefix, want = query.text("prefix"), wanted(query, TOKENS.schema)
 
     def reply(state: State) -> Awaitable[http.Reply]:
-        access, now = state.access, call.caller.now(state)
+        access = state.access
 
         def is_listed(token: AclToken) -> bool:
             fits = token.accessor_id.startswith(prefix) and (token.global_ or not only_global)
-            return fits and not access.expired(token, now)
+            return fits and not call.caller.sees_as_expired(state, token)
 
         order = TOKENS.list_order if prefix or only_global else _AS_MADE
         return answer(access.tokens, want, order, partial(token_view, access), TOKENS.schema, only=is_listed)
@@ -89,7 +89,10 @@ def _token_query(caller: http.HttpCaller, secrets: TokenSecrets | None, accessor
     of its secret, for callers that may read the token."""
 
     def find(state: State) -> AclToken | None:
-        return caller.rights(state).token if accessor_id is None else state.access.token(accessor_id, caller.now(state))
+        if accessor_id is None:
+            return caller.rights(state).token
+        token = state.access.token(accessor_id)
+        return None if token is None or caller.sees_as_expired(state, token) else token
 
     def moved(state: State, index: int) -> bool:
         id = accessor_id if (token := find(state)) is None else token.accessor_id
@@ -430,13 +433,22 @@ async def _offer(call: http.Call) -> http.Reply:
     return done.reply(http.Json(encode(OfferedView(done.index, view))), index_only=True)
 
 
+def _session_refusal(state: State, command: acl_commands.OpenSession) -> Refusal | None:
+    """Add the dates of the one-time token and of its token to the state machine's check, which knows only log time."""
+    row = state.access.one_time_of(command.one_time_hash, state.log_time)
+    token = None if row is None else state.access.token(row.accessor_id)
+    if row and token and (http.has_passed(row.expiration_time) or http.has_passed(http.end_of(state.access, token))):
+        return acl_commands.USED_OR_EXPIRED
+    return acl_commands.session_refusal(state, command)
+
+
 async def _exchange(call: http.Call) -> http.Reply:
     http.must_be_on(call)
     body = http.read_json(call.body, _EXCHANGE)
     if not body.secret:
         raise ApiError(400, "missing one-time token")
     command = acl_commands.OpenSession(http.hash_secret(body.secret), str(uuid.uuid4()), draw(call), SESSION)
-    done = await http.commit(call, command, http.unless(acl_commands.session_refusal))
+    done = await http.commit(call, command, http.unless(_session_refusal))
     access = call.service.registry.state.access
     token = access.token(command.accessor_id)
     if token is None:

@@ -61,7 +61,7 @@ def _why(
     may_see = volume and rights.acl.allows_one(http.READ_VOLUME, namespace)
     if may_see and state.volume(namespace, volume) is None:
         raise http.NotFound(f"volume not found: {http.printable(volume)}")
-    if token is not None and access.expired(token, caller.now(state)):
+    if token is not None and caller.sees_as_expired(state, token):
         verdict = Verdict(False, f"the token expired at {go_time(access.expiration_date(token))}")
     else:
         verdict = explain(access, token, capability, namespace)

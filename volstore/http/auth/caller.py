@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import time
 from collections.abc import Callable, Mapping
 
 from msgspec import Struct
@@ -48,11 +49,28 @@ def secret_of(headers: Mapping[str, str]) -> str:
     return authorization[len(_BEARER) :].strip() if authorization.lower().startswith(_BEARER) else ""
 
 
+def has_passed(date: int) -> bool:
+    """Whether this server's wall clock has reached an end that users see, in nanoseconds since 1970. 0 means never.
+
+    The state machine knows only log time, which stands still while the cluster is off. So each server also compares the
+    date, before a request reaches the log. The secrets of servers and nodes have no end, so no clock can stop them.
+    """
+    return 0 < date <= time.time_ns()
+
+
+def end_of(access: Access, token: AclToken) -> int:
+    """Return the date at which a token ends, or 0 for never. A session ends no later than its token."""
+    dates = (access.expiration_date(one) for one in (token, access.origin(token)) if one.expiration_time)
+    return min(dates, default=0)
+
+
 class _Found(Struct, frozen=True):
-    """A caller's token in some state, with what follows from it. `expiry` is in log time, and 0 means never."""
+    """A caller's token in some state, with what follows from it. `expiry` is in log time and `end` is a date; 0
+    means never."""
 
     token: AclToken
     expiry: int
+    end: int
     rights: Rights
     name: str
     identity: Caller
@@ -73,14 +91,16 @@ class KnownTokens:
         self._index = -1
 
     def find(self, state: State, secret_hash: bytes) -> _Found | None:
-        """Find the token with this secret. The caller must still compare its `expiry` with the present time."""
+        """Find the token with this secret. The caller must still compare its ends with the present time."""
         access = state.access
         if self._index != state.index or self._access is not access or len(self._found) > _TOKENS_KEPT:
             self._found, self._access, self._index = {}, access, state.index
         found = self._found.get(secret_hash)
         if found is None and (token := access.token_of(secret_hash, state.log_time)):
             rights, name = Rights(access.acl(token), token), access.origin(token).holder
-            found = _Found(token, access.expiry(token), rights, name, Caller(accessor_id=token.accessor_id))
+            found = _Found(
+                token, access.expiry(token), end_of(access, token), rights, name, Caller(accessor_id=token.accessor_id)
+            )
             self._found[secret_hash] = found
         return found
 
@@ -89,7 +109,8 @@ class HttpCaller:
     """The caller of one request. Its rights follow the state, so they can end while the request runs.
 
     `restricted` is False while access control is off. `address` is the client's. A token expires by `clock` or by the
-    state's log time, whichever is later. The repr hides the fields, because they include the hash of a secret.
+    state's log time, whichever is later, and also at the date that it shows. The repr hides the fields, because they
+    include the hash of a secret.
     """
 
     __slots__ = (
@@ -143,8 +164,11 @@ class HttpCaller:
         """The accessor ID of the caller's token, once that was looked up. It is "" for nodes and anonymous callers."""
         return self._accessor_id
 
-    def now(self, state: State) -> int:
+    def _now(self, state: State) -> int:
         return max(self._clock(), state.log_time)
+
+    def sees_as_expired(self, state: State, token: AclToken) -> bool:
+        return state.access.expired(token, self._now(state)) or has_passed(end_of(state.access, token))
 
     def _find(self, state: State) -> _Found | None:
         """Find the caller's token, unless it is unknown or has expired.
@@ -154,7 +178,7 @@ class HttpCaller:
         if self._found_at != state.index and self._secret_hash:
             self._found, self._found_at = self._tokens.find(state, self._secret_hash), state.index
         found = self._found
-        if found is None or (found.expiry > 0 and found.expiry <= self.now(state)):
+        if found is None or (found.expiry > 0 and (found.expiry <= self._now(state) or has_passed(found.end))):
             return None
         self._accessor_id = found.token.accessor_id
         return found
