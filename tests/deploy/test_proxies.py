@@ -275,3 +275,36 @@ def test_caddy_shortens_long_blocking_queries_and_lets_a_slow_request_be_quiet(s
             return [[row["ID"] for row in rows] for rows in await asyncio.gather(*queries)]
 
     assert site.run(main()) == [["watched"]] * 3
+
+
+def test_a_browser_at_the_proxys_own_address_is_no_stranger(site):
+    """The servers' certificates don't have that address, and a browser before 2023 sends no Sec-Fetch-Site."""
+
+    async def main():
+        async with connected(site) as clients:
+            statuses = {}
+            for name, port in PORTS.items():
+                origin = f"https://{_OWN}:{port}"
+                headers = {"X-Nomad-Token": "", "Origin": origin}
+                async with clients.session.get(f"{origin}/v1/status/leader", headers=headers) as answer:
+                    statuses[name] = answer.status
+            return statuses
+
+    assert site.run(main()) == dict.fromkeys(PORTS, 200)
+
+
+def test_caddy_doesnt_log_the_secrets_of_a_request_that_fails(site):
+    log = site.folder / "proxies.log"
+
+    async def main():
+        async with connected(site) as clients:
+            with ExitStack() as stack:
+                for address in SERVERS.values():
+                    stack.enter_context(site.paused(address))
+                url = f"https://{_OWN}:{PORTS['caddy']}/v1/volume/csi/unanswered"
+                async with clients.session.get(url, headers={"X-Nomad-CSI-Secrets": "key=hunter2"}) as answer:
+                    assert answer.status >= 500
+                await until(lambda: "unanswered" in log.read_text(), what="the failure in Caddy's log")
+
+    site.run(main())
+    assert "hunter2" not in log.read_text()
