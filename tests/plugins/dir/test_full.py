@@ -115,6 +115,15 @@ async def test_a_copy_that_shares_its_blocks_needs_no_room_for_them(tmp_path, ki
         assert not (await folder.snapshot())[1]
 
 
+async def test_btrfs_with_mixed_block_groups_makes_copies_and_counts_new_data(tmp_path):
+    with file_system(tmp_path, "btrfs", "--mixed") as point:
+        folder, before = Folder(point), room.spare(point).bytes
+        write(folder.volume / "data", 32 * MIB)
+        assert room.spare(point).bytes <= before - 32 * MIB
+        await folder.snapshot()
+        await folder.clone()
+
+
 async def test_copies_that_fit_only_alone_dont_run_together(tmp_path):
     with file_system(tmp_path, "ext4") as point:
         space = room.Room(point)

@@ -52,8 +52,10 @@ def _uncounted_bytes(folder: Path) -> int:
     if mount is None or mount.fs_type != "btrfs":
         return 0
     devices = Path("/sys/fs/btrfs").glob(f"*/devices/{Path(mount.source).resolve().name}")
-    counters = ("allocation/data/bytes_may_use", "allocation/data/bytes_reserved")
-    return sum(int((device.parents[1] / counter).read_text()) for device in devices for counter in counters)
+    # With mixed block groups, the kernel counts data and metadata together, in a folder of another name.
+    pools = [device.parents[1] / "allocation" / kind for device in devices for kind in ("data", "mixed")]
+    counters = [pool / name for pool in pools if pool.is_dir() for name in ("bytes_may_use", "bytes_reserved")]
+    return sum(int(counter.read_text()) for counter in counters)
 
 
 class Room:
