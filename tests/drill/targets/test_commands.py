@@ -84,9 +84,16 @@ def test_a_fault_that_is_not_healed_when_the_drill_is_gone_is_healed_then_last_f
     healed = watchdog.breaks([["sh", "-c", f"echo healed >>{done}"]])
     watchdog.breaks([["sh", "-c", f"echo third >>{done}"], ["sh", "-c", f"echo fourth >>{done}"]])
     watchdog.healed(healed)
-    watchdog.close()
-    watchdog.close()
+    watchdog._process.communicate()  # The input ends, as when the drill is killed.
     assert done.read_text().split() == ["third", "fourth", "first"]
+
+
+def test_a_drill_that_ends_in_order_is_not_said_to_have_died(capfd) -> None:
+    watchdog = Watchdog(10.0)
+    watchdog.breaks([["sh", "-c", "echo sudo: a password is required >&2; exit 1"]])
+    watchdog.close()
+    watchdog.close()
+    assert capfd.readouterr().err == ""
 
 
 def test_a_watchdog_that_has_ended_lets_nothing_more_be_broken() -> None:

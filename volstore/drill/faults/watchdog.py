@@ -3,7 +3,8 @@
     python -m volstore.drill.faults.watchdog SECONDS
 
 It reads JSON lines from its standard input: {"id": N, "heal": [[WORD, …], …]} before a fault, {"id": N} once the fault
-is healed. When the input ends, it heals what is left, the last fault first. SECONDS is the time-out of each command.
+is healed, and {"ended": true} when the drill ends in order, having reported what it couldn't heal. If the input ends
+without that, the watchdog heals what is left, the last fault first. SECONDS is the time-out of each command.
 """
 
 from __future__ import annotations
@@ -49,10 +50,9 @@ class Watchdog:
         self._tell({"id": number})
 
     def close(self) -> None:
-        """End the watchdog process, which first heals the remaining faults. May be called more than once."""
+        """End the watchdog process, which then heals nothing. May be called more than once."""
         if self._process.stdin is not None and not self._process.stdin.closed:
-            self._process.stdin.close()
-        self._process.wait()
+            self._process.communicate(json.dumps({"ended": True}).encode() + b"\n")
 
     def _tell(self, message: object) -> None:
         assert self._process.stdin is not None
@@ -84,6 +84,8 @@ def main() -> int:
     open_ones: dict[int, list[list[str]]] = {}
     for line in sys.stdin:
         message = json.loads(line)
+        if "ended" in message:
+            return 0
         if "heal" in message:
             open_ones[message["id"]] = message["heal"]
         else:

@@ -313,7 +313,6 @@ class ExistingTarget:
         if self._exchange is not None:
             # If there is no watchdog, `start` failed. This may be the wrong cluster, so remove nothing from it.
             if self._watchdog is not None:
-                # Close the watchdog in a thread, because it first retries failed heals, which may take long.
                 await asyncio.to_thread(self._watchdog.close)
                 self._watchdog = None
                 left = await remove_volumes(self._exchange, self.nodes, _CLEAR_WITHIN)
