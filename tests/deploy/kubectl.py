@@ -69,7 +69,7 @@ def main(arguments):
             _secret(name).write_text(json.dumps(content))
         case ["delete", "secret", name]:
             _secret(name).unlink()
-        case ["delete", "--wait=false", *things]:
+        case ["delete", *things]:
             (pod,) = (thing.removeprefix("pod/") for thing in things if thing.startswith("pod/"))
             _on(pod, "while kill $(cat pid) 2>/dev/null; do sleep 0.1; done")
             if f"pvc/data-{pod}" in things:
