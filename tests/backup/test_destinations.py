@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import re
 import socket
@@ -85,14 +86,14 @@ def _is_whole(request: bytes) -> bool:
 
 
 @contextmanager
-def breaking_off(monkeypatch: pytest.MonkeyPatch, answer: bytes, *, whole: bool = False) -> Iterator[None]:
-    """Storage that takes a part of each request, says this, and closes the connection. A client whose request isn't
-    taken `whole` may see a reset instead of the answer."""
-    monkeypatch.setattr(destinations, "TRIES", 1)
+def breaking_off(monkeypatch: pytest.MonkeyPatch, *answers: bytes, whole: bool = False) -> Iterator[None]:
+    """Storage that takes a part of each request, gives the next of these answers, and closes the connection. A client
+    whose request isn't taken `whole` may see a reset instead of the answer."""
+    monkeypatch.setattr(destinations, "TRIES", len(answers))
     with socket.create_server(("127.0.0.1", 0)) as listening:
 
         def serve() -> None:
-            while True:
+            for answer in itertools.cycle(answers):
                 try:
                     connection, _ = listening.accept()
                 except OSError:
@@ -128,6 +129,23 @@ WELCOME = b"<html>Welcome to our network</html>"
 def last_answer(status: str, body: bytes = b"") -> bytes:
     """`status` may have header lines behind it."""
     return f"HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body
+
+
+@pytest.mark.slow
+def test_a_download_that_breaks_off_is_repeated(s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    whole = last_answer("200 OK\r\nETag: x", b"all of it")
+    with breaking_off(monkeypatch, whole[:-3], whole[:-1], whole, whole=True):
+        assert destination_at(s3).read(OLD) == b"all of it"
+
+
+@pytest.mark.slow
+def test_a_list_whose_rest_cant_be_asked_for_is_a_failure(s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    part = b"<ListBucketResult><Name>backups</Name><IsTruncated>true</IsTruncated></ListBucketResult>"
+    with (
+        breaking_off(monkeypatch, last_answer("200 OK", part), whole=True),
+        pytest.raises(DestinationError, match="only a part of its list"),
+    ):
+        destination_at(s3).kept()
 
 
 @pytest.mark.parametrize(

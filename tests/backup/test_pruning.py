@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.backup.helpers import BEGAN, DAY, OWNER, address, backup, s3, save
-from volstore.backup.destinations import Destination, destination_at
+from volstore.backup.destinations import Destination, DestinationError, destination_at
 from volstore.backup.pruning import Owner, prune, survey
 
 __all__ = ["address", "s3"]
@@ -104,3 +104,21 @@ def test_a_cluster_without_a_backup_of_its_own_removes_none_of_a_twin_that_runs_
     for day in range(days):
         save(there, day + 1, origin=7)
     assert pruned(there) == []
+
+
+@pytest.mark.slow
+@pytest.mark.skipif("S3_ENDPOINT" in os.environ, reason="other storage than moto may have no archive")
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_archived_backups_go_by_their_dates_unless_they_may_be_another_clusters(s3: str, is_shared: bool) -> None:
+    there = destination_at(s3)
+    _earlier, old, young = archived = [save(there, day) for day in (-1, 1, 9.5)]
+    for name in archived:
+        there._client.put_object(**there._at(name), Body=there.read(name), StorageClass="GLACIER")
+    with pytest.raises(DestinationError, match="has archived this backup"):
+        there.read(young)
+    for day in (10, 10.1, 10.2):
+        save(there, day)
+    assert survey(there, NOW, OWNER).problems() == []
+    if is_shared:
+        save(there, 9, cluster="another")
+    assert pruned(there) == ([] if is_shared else [old])

@@ -35,6 +35,10 @@ class DestinationError(Exception):
     """A destination can't be reached, or refuses a request. The message names the destination, and says why."""
 
 
+class Archived(DestinationError):
+    """The storage has moved a backup into an archive, from which it can't be read at once."""
+
+
 @dataclass(frozen=True, slots=True)
 class StoredBackup:
     """A backup in a destination.
@@ -182,7 +186,9 @@ CONNECT_SECONDS = 10
 SILENT_SECONDS = 60
 """A request fails if the storage sends nothing for this many seconds."""
 TRIES = 3
+_ARCHIVED = "InvalidObjectState"
 _WHY = {
+    _ARCHIVED: "the storage has archived this backup: first restore the object with the storage's own tools",
     "NoSuchBucket": "there is no such bucket",
     "NoSuchKey": "there is no such backup",
     "InvalidAccessKeyId": "the storage doesn't know the access key (AWS_ACCESS_KEY_ID)",
@@ -244,13 +250,24 @@ class Bucket:
             _check(answer, "ETag")
 
     def read(self, name: str, most: int | None = None) -> bytes:
+        from botocore.exceptions import BotoCoreError
+
         part = {} if most is None else {"Range": f"bytes=0-{most - 1}"}
-        with self._asking(name):
+
+        def download(tries: int) -> bytes:
             answer = self._client.get_object(**self._at(name), **part)
             with closing(answer["Body"]) as body:
                 _check(answer, "ETag")
-                content: bytes = body.read()
-        return content
+                try:
+                    content: bytes = body.read()
+                except BotoCoreError:  # botocore's own retries end once the headers have come.
+                    if tries == 1:
+                        raise
+                    return download(tries - 1)
+            return content
+
+        with self._asking(name):
+            return download(TRIES)
 
     def kept(self) -> list[StoredBackup]:
         found: list[StoredBackup] = []
@@ -258,6 +275,8 @@ class Bucket:
             pages = self._client.get_paginator("list_objects_v2")
             for page in pages.paginate(Bucket=self._bucket, Prefix=self._folder, Delimiter="/"):
                 _check(page, "Name")
+                if page.get("IsTruncated") and not page.get("NextContinuationToken"):
+                    raise ValueError("the storage has sent only a part of its list, and no way to ask for the rest")
                 for entry in page.get("Contents", ()):
                     name = entry["Key"].removeprefix(self._folder)
                     if name.endswith(SUFFIX):
@@ -289,6 +308,8 @@ class Bucket:
             told, status = error.response.get("Error", {}), error.response["ResponseMetadata"]["HTTPStatusCode"]
             code, text = told.get("Code", ""), told.get("Message", "")
             why = _WHY.get(code) or f"the storage answers {' '.join(filter(None, (str(status), text or code)))}"
+            if code == _ARCHIVED:
+                raise Archived(f"{self.address(name)}: {why}") from None
         except ResponseParserError:
             why = _NO_STORAGE
         except RecursionError:

@@ -2,6 +2,7 @@
 
 A cluster that is made again with the same settings has the same ID. So a backup also names its cluster's origin: the
 moment at which that cluster began. A backup is removed only if it is certainly the cluster's own, and certainly old.
+Only a backup that the storage has archived can't be read, and is judged by its date and its neighbours.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from volstore.backup.archive import HEAD_BYTES, BackupMeta, BadBackup, peek
-from volstore.backup.destinations import Destination, DestinationError, StoredBackup, ours
+from volstore.backup.destinations import Archived, Destination, DestinationError, StoredBackup, newest_first, ours
 
 NEWEST_KEPT = 3
 """This many of a cluster's newest backups are always kept, however old they are."""
@@ -67,19 +68,22 @@ def survey(where: Destination, now: float, owner: Owner | None = None) -> Survey
     """
     found = Survey()
     read: list[tuple[StoredBackup, BackupMeta]] = []
+    archived: list[StoredBackup] = []
     for backup in ours(where):
         if backup.is_ahead(now):
             found.ahead.append(backup)
             continue
         try:
             read.append((backup, peek(where.read(backup.name, HEAD_BYTES))))
+        except Archived:
+            archived.append(backup)
         except BadBackup as error:
             found.unreadable.append(f"{backup.address}: {error}")
         except DestinationError as error:
             found.unreadable.append(str(error))
-    if not read:
-        return found
     if owner is None:
+        if not read:
+            return found
         newest = read[0][1]
         owner = Owner(newest.cluster_id, newest.origin, newest.index)
     same_id = [(backup, meta) for backup, meta in read if meta.cluster_id == owner.cluster_id]
@@ -88,6 +92,11 @@ def survey(where: Destination, now: float, owner: Owner | None = None) -> Survey
     )
     for backup, _ in read:
         (found.own if backup.name in own else found.foreign).append(backup)
+    if owner.origin and not found.foreign:
+        # An archived backup from before the cluster's origin may be the last one of an earlier cluster. It stays, and
+        # is no problem, because an archive is the right place for it.
+        since_origin = [backup for backup in archived if backup.date > owner.origin / 10**9]
+        found.own[:] = newest_first([*found.own, *since_origin])
     return found
 
 
