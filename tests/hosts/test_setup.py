@@ -30,6 +30,12 @@ def test_four_commands_lead_to_a_container_with_a_volume(lab):
         docker.result()
         both.result()
 
+    for server in (s1, s3):
+        server.sh("echo 'zzz = 1' >> /etc/volstore/volstore.toml")
+        assert server.run("systemctl reload volstore").returncode != 0
+        until(lambda server=server: "has refused the new settings" in server.journal("volstore"), "the reason")
+        server.sh("sed -i /^zzz/d /etc/volstore/volstore.toml && systemctl reload volstore")
+
     assert h1.sh("systemctl show -P MemoryMin system.slice") == f"{128 << 20}\n"
     h1.sh("systemctl restart docker")
     until(lambda: "volstore" in h1.sh("docker info --format '{{.Plugins.Volume}}'"), "Swarm would see the driver")

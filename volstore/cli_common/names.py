@@ -70,7 +70,7 @@ SUMMARIES = {
     "notify": "Get a message when something is wrong.",
     "setup": "Make this machine a server or a node of a secured cluster.",
     "node": "Show, drain, fence and remove the hosts that use volumes.",
-    "server": "List and remove the servers of the cluster.",
+    "server": "List, reload and remove the servers of the cluster.",
     "class": "Manage classes, which hold the settings of new volumes.",
     "context": "Name clusters, and choose the one that commands use.",
     "acl": "Manage tokens, and the policies that give them rights.",

@@ -8,10 +8,12 @@ import gc
 import os
 import resource
 import signal
+import socket
 import sys
 import threading
 import time
 from collections.abc import Callable, Coroutine
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -25,7 +27,7 @@ from volstore.common.libraries import UnfitLibrary, check_server
 from volstore.common.text import shortened
 from volstore.core.store.errors import NoLeader
 from volstore.linux import systemd
-from volstore.server import gc_policy, logs
+from volstore.server import gc_policy, logs, reloading
 from volstore.server.cluster_admin import cluster_to_serve
 from volstore.server.config.keys import KeysError
 from volstore.server.config.options import VERSION
@@ -54,14 +56,20 @@ _log = structlog.get_logger("volstore.agent")
 def run(config: AgentConfig, reload: Reload, *, with_node: bool = False) -> int:
     """Run a server until it ends, and return its exit code. `with_node` also starts a node agent and a plugin.
 
-    The code is 0 after SIGTERM or SIGINT, 1 after a failure, and 2 if certificates or keys can't be used. SIGHUP makes
-    the server read its configuration again.
+    The code is 0 after SIGTERM or SIGINT, 1 after a failure, and 2 if certificates or keys can't be used. SIGHUP, or a
+    request at the socket of reloading.py, makes the server read its configuration again.
     """
     logs.configure(config.log_level, config.log_format)
     _fill_standard_descriptors()
     _leave_no_core()
-    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        return runner.run(_run(config, reload, with_node))
+    with ExitStack() as stack:
+        reloads = None
+        try:
+            reloads = stack.enter_context(reloading.listen())
+        except OSError as error:  # Containers that share a network may also share a process ID. SIGHUP still works.
+            _log.warning("reload_socket_not_opened", reason=str(error))
+        runner = stack.enter_context(asyncio.Runner(loop_factory=uvloop.new_event_loop))
+        return runner.run(_run(config, reload, reloads, with_node))
 
 
 def _leave_no_core() -> None:
@@ -83,7 +91,7 @@ def _fill_standard_descriptors() -> None:
     os.close(descriptor)
 
 
-async def _run(config: AgentConfig, reload: Reload, with_node: bool) -> int:
+async def _run(config: AgentConfig, reload: Reload, reloads: socket.socket | None, with_node: bool) -> int:
     loop = asyncio.get_running_loop()
     dev_node = DevNode()
     loop.set_exception_handler(lambda loop, context: _report(context, lambda error: None))
@@ -125,6 +133,8 @@ async def _run(config: AgentConfig, reload: Reload, with_node: bool) -> int:
         return 2 if isinstance(error, TlsError | KeysError) else 1
     try:
         loop.add_signal_handler(signal.SIGHUP, _reload, server, reload)
+        if reloads is not None:
+            loop.add_reader(reloads.fileno(), reloading.answer, reloads, lambda: _reload(server, reload))
         gc.freeze()
         _log.info("agent_started", name=config.name, http=address, raft=config.raft_advertise, version=VERSION)
         _notify("READY=1")
@@ -149,6 +159,8 @@ async def _run(config: AgentConfig, reload: Reload, with_node: bool) -> int:
         return 1
     finally:
         _notify("STOPPING=1")
+        if reloads is not None:
+            loop.remove_reader(reloads.fileno())
         await dev_node.stop()
         await server.stop()
 
@@ -187,20 +199,21 @@ def _greet(text: str) -> None:
         _log.warning("welcome_not_printed", reason=str(error))
 
 
-def _reload(server: RunningServer, reload: Reload) -> None:
-    """Read the configuration, the certificates and the keys again. If any of them can't be used, nothing changes."""
+def _reload(server: RunningServer, reload: Reload) -> str:
+    """Read the configuration, the certificates and the keys again. If any of them can't be used, nothing changes, and
+    the reason is returned."""
     try:
         config = reload()
         server.reload(config)
     except (ConfigError, TlsError, KeysError) as error:
         _log.error("reload_refused", reason=str(error))
         server.admin.reload_fault = shortened(str(error), 300)
-        return
+        return server.admin.reload_fault
     except Exception as error:
         # An unexpected error must not end a working server.
         _log.error("reload_failed", reason=str(error), exc_info=error)
         server.admin.reload_fault = "the reload has failed"
-        return
+        return server.admin.reload_fault
     server.admin.reload_fault = ""
     logs.set_level(config.log_level)
     status = server.admin.status()
@@ -212,6 +225,7 @@ def _reload(server: RunningServer, reload: Reload) -> None:
         data_key=status.data_key or None,
         backup_key=status.backup_key or None,
     )
+    return ""
 
 
 def _report(context: dict[str, Any], fail: Callable[[BaseException], None]) -> None:

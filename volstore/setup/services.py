@@ -28,6 +28,7 @@ from volstore.cli_common.output import Failed, complain, echo
 from volstore.common.private_files import replace_private
 from volstore.common.programs import find_program
 from volstore.linux.process.proc_stat import life_of, parse_life
+from volstore.server import reloading
 from volstore.setup.machine import Machine, show_plan
 
 USER = "volstore"
@@ -93,7 +94,7 @@ class Services(Protocol):
         """Start the service unless it runs. With `again`, a running service is restarted."""
 
     def reload(self, name: str) -> None:
-        """Make a running service read its settings again."""
+        """Make a running server read its settings again. Raises Failed if it refuses them."""
 
     def has_ended(self, service: Service) -> bool: ...
 
@@ -430,7 +431,10 @@ class Processes:
     def reload(self, name: str) -> None:
         if (pid := self.running(name)) is None:
             raise Failed(f"Error: {name} doesn't run")
-        os.kill(pid, signal.SIGHUP)
+        try:
+            reloading.ask(pid)
+        except reloading.NotReloaded as error:
+            raise Failed(f"Error: {error}") from None
 
     def _spawn(self, service: Service) -> int:
         variables = dict(os.environ)

@@ -22,7 +22,22 @@ from volstore.protocol.volume_users import listed
 
 @click.group(cls=LazyGroup, modules={"remove": "volstore.cli.operator.server_removal:remove"})
 def server() -> None:
-    """List and remove the servers of the cluster."""
+    """List, reload and remove the servers of the cluster."""
+
+
+@server.command(examples=["volstore server reload 1234"])
+@click.argument("pid", metavar="PID", type=click.IntRange(1))
+def reload(pid: int) -> None:
+    """Make the server with this process ID read its settings again.
+
+    The exit code is 1 if the server refuses them. `systemctl reload volstore` runs this command.
+    """
+    from volstore.server import reloading  # This is imported here, so that `volstore status` starts quickly.
+
+    try:
+        reloading.ask(pid)
+    except reloading.NotReloaded as error:
+        raise Failed(f"Error: {error}") from None
 
 
 @server.command(examples=["volstore server members"])

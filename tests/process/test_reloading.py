@@ -1,0 +1,44 @@
+"""A reload says whether the server has taken its settings."""
+
+import os
+import socket
+
+import pytest
+
+from tests.process.sites import a_site
+from volstore.server import reloading
+from volstore.setup.services import Processes
+
+
+def test_a_reload_fails_for_as_long_as_the_server_refuses_its_settings():
+    with a_site() as site:
+        site.done(*site.server("s1"))
+        pid, file = Processes(site.folder / "s1").running("volstore"), site.folder / "s1/volstore.toml"
+        sound = file.read_text()
+        for wrong, why in (("zzz = 1", "unknown key 'zzz'"), ('tls_crl_file = "/nowhere.pem"', "/nowhere.pem")):
+            file.write_text(f"{wrong}\n{sound}")
+            code, said = site.run("server", "reload", pid)
+            assert (code, "has refused the new settings" in said, why in said) == (1, True, True), said
+        file.write_text(sound)
+        assert site.run("server", "reload", pid) == (0, "")
+
+
+def test_a_process_that_is_no_server_is_not_said_to_be_reloaded():
+    with pytest.raises(reloading.NotReloaded, match="is no server of this release"):
+        reloading.ask(os.getpid())
+
+
+def test_an_answer_from_another_process_doesnt_count():
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as other:
+        other.bind(reloading._address(2**22 + os.getpid()))
+        other.listen()
+        with pytest.raises(reloading.NotReloaded, match="another process has taken the socket"):
+            reloading.ask(2**22 + os.getpid())
+
+
+def test_another_user_causes_no_reload(monkeypatch):
+    monkeypatch.setattr(reloading, "_peer", lambda connection: (1, os.geteuid() + 1, 0))
+    with reloading.listen() as listener, socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as asker:
+        asker.connect(listener.getsockname())
+        reloading.answer(listener, lambda: pytest.fail("the server was reloaded"))
+        assert asker.recv(100).startswith(b"only root")
