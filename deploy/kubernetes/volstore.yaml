@@ -1,4 +1,5 @@
-# First create the members' certificates and their keys for data at rest, and keep ca-key.pem where it is created:
+# First create the members' certificates, their keys for data at rest, and the secret of the first token. Keep
+# ca-key.pem and the file token where they are created:
 #   volstore tls ca create
 #   for n in 0 1 2; do
 #     volstore tls cert create --server --name volstore-$n --host volstore-$n.volstore-raft --host volstore
@@ -6,9 +7,12 @@
 #   done
 #   kubectl -n volstore create secret generic volstore-tls --from-file=ca.pem \
 #     $(ls server-volstore-*.pem data-volstore-*.keys | sed s/^/--from-file=/)
+#   (umask 077; python3 -c 'import uuid; print(uuid.uuid4(), end="")' > token)
+#   kubectl -n volstore create secret generic volstore-first-token \
+#     --from-literal=VOLSTORE_ACL_BOOTSTRAP_HASH=$(sha256sum token | cut -c-64)
 # Then
 #   kubectl -n volstore apply -f deploy/kubernetes/
-# and once, for the first token: curl --cacert ca.pem -X POST https://volstore:4646/v1/acl/bootstrap
+# and once, for the first token: volstore acl bootstrap --address volstore --ca-cert ca.pem token
 # If a pod loses its disk, follow "A pod that has lost its disk" in docs/setups/installing.md.
 apiVersion: v1
 kind: Service
@@ -120,6 +124,8 @@ spec:
           # creating it restarts none of the other pods, which the cluster then needs for its majority.
           envFrom:
             - secretRef: {name: volstore-join, optional: true}
+            # With this Secret, no other pod can make the first token. A cluster that has its token doesn't need it.
+            - secretRef: {name: volstore-first-token, optional: true}
           # Alive: the process answers. A server without a leader is alive; a restart would not help.
           livenessProbe:
             httpGet: {path: /v1/agent/health/live, port: http, scheme: HTTPS}

@@ -44,7 +44,8 @@ def test_a_pod_that_has_lost_its_disk_joins_again_by_the_manuals_steps(machines)
         wait_until(lambda: "1 of the voters may fail" in health())
 
     typed("\n".join(re.findall(r"^#   (.*)", (ROOT / "deploy/kubernetes/volstore.yaml").read_text(), re.M)))
-    typed("until volstore acl bootstrap --secret-file token; do sleep 0.5; done")
+    wait_until(lambda: "must have the secret of acl_bootstrap_hash" in typed("volstore acl bootstrap 2>&1 || true"))
+    typed("until volstore acl bootstrap token; do sleep 0.5; done")
     typed("volstore namespace apply before")
     wait_for_three()
 

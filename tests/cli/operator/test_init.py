@@ -9,6 +9,7 @@ import pytest
 from tests.cli.conftest import Cli, read, write
 from tests.cli.operator.helpers import files, mode
 from volstore.agent.config import AgentConfig, load
+from volstore.http.auth.caller import hash_secret
 from volstore.tls.certificates import issued_by, names_of, read_certificates
 
 
@@ -50,6 +51,19 @@ async def test_nodes_of_their_own_machines_differ_by_name_alone_and_are_secured(
         assert set(map(mode, private)) == {0o600}
 
 
+async def test_only_the_owner_can_make_the_first_token(cli: Cli) -> None:
+    result = await cli("init", "cluster", "-host", "10.0.0.1", "-host", "10.0.0.2")
+    secret = read("token").strip()
+    assert (mode("token"), secret in result.stdout) == (0o600, False)
+    assert {loaded(f"s{n}/volstore.toml").acl_bootstrap_hash for n in (1, 2)} == {hash_secret(secret)}
+
+
+async def test_another_clusters_token_is_not_overwritten(cli: Cli) -> None:
+    write("token", "mine")
+    result = await cli("init", "cluster", "-host", "10.0.0.1")
+    assert (result.code, files(), read("token")) == (1, {"token"}, "mine")
+
+
 async def test_a_trusted_network_needs_no_certificates(cli: Cli) -> None:
     assert (await cli("init", "cluster", "-host", "10.0.0.1", "-insecure")).code == 0
     assert loaded("s1/volstore.toml").insecure_bind
@@ -63,7 +77,7 @@ async def test_the_files_of_machines_are_also_where_a_script_copies_them_one_by_
     assert (read("s1.toml"), read("s2.toml")) == (read("s1/volstore.toml"), "mine")
     for name in ("server-s2.pem", "server-s2-key.pem"):
         assert (read(f"tls/{name}"), mode(f"tls/{name}")) == (read(f"s2/tls/{name}"), 0o600)
-    assert f"volstore acl bootstrap --secret-file {Path.cwd() / 'token'}\n" in result.stdout
+    assert f"volstore acl bootstrap {Path.cwd() / 'token'} > /dev/null\n" in result.stdout
 
 
 async def test_one_more_node_joins_with_a_certificate_of_the_same_authority(

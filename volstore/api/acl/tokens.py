@@ -335,7 +335,11 @@ async def _bootstrap(call: http.Call) -> http.Reply:
     if call.service.settings.bootstrap_hash not in (b"", secret_hash):
         await call.barrier()
         if call.service.registry.state.access.bootstrapped is None:
-            raise ApiError(400, "the first token must have the secret of acl_bootstrap_hash: run volstore setup server")
+            raise ApiError(
+                400,
+                "the first token must have the secret of acl_bootstrap_hash: run `volstore acl bootstrap DIR/token` "
+                "with the folder of `volstore init`, or repeat `volstore setup server`",
+            )
     command = acl_commands.BootstrapAcl(str(uuid.uuid4()), secret_hash, _reset_index(call))
     done = await http.commit(call, command, http.unless(_foreseen))
     return _reply_with_token(call, done)

@@ -7,10 +7,12 @@ files with their own tools.
 from __future__ import annotations
 
 import datetime
+import hashlib
 import ipaddress
 import os
 import shlex
-from collections.abc import Mapping, Sequence
+import uuid
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -28,6 +30,7 @@ HTTP_PORT, RAFT_PORT = 4646, 4647
 _STEP = 10
 _CONFIGURATION = "/etc/volstore"
 _DATA = "/var/lib/volstore/data"
+_TOKEN_FILE = "token"
 _JOIN_FILE = "join.env"
 """This file has the variables for a server's first start, and the unit reads it."""
 
@@ -73,8 +76,9 @@ def cluster(
     """Write the files of each server, in --dir.
 
     With a --host for each server, the servers have their own machines: the folder DIR/s1 becomes /etc/volstore on the
-    first one, and so on. DIR/tls holds the authority of their certificates. The commands that install and start the
-    servers are printed. The same files are also linked as DIR/s1.toml, DIR/tls/server-s1.pem and
+    first one, and so on. DIR/tls holds the authority of their certificates, and DIR/token the secret of the first
+    token. The commands that install and start the servers are printed.
+    The same files are also linked as DIR/s1.toml, DIR/tls/server-s1.pem and
     DIR/tls/server-s1-key.pem.
 
     With --servers the servers run on this machine, on ports 4646, 4656, 4666 and so on, with Raft on the next port of
@@ -94,9 +98,14 @@ def cluster(
         own = Path(data_dir) if data_dir else directory.absolute() / "data"
         _write({directory / f"{server.name}.toml": _toml(_beside(server, own) | listed, region) for server in nodes})
         return
-    common = {"data_dir": data_dir or _DATA} | listed
+    common: dict[str, object] = {"data_dir": data_dir or _DATA, **listed}
+    secret = str(uuid.uuid4())
+    if not insecure:
+        _must_be_new([directory / _TOKEN_FILE])
+        common |= {"acl_bootstrap_hash": hashlib.sha256(secret.encode()).hexdigest()}
     _write({_file_of(directory, server): _toml(_apart(server, insecure) | common, region) for server in nodes})
     if not insecure:
+        _write_private(directory / _TOKEN_FILE, f"{secret}\n")
         _write_authority(directory / "tls")
         _write_certificates(directory, nodes, region)
     _name_flat(directory, nodes)
@@ -205,17 +214,22 @@ def _toml(settings: Mapping[str, object], region: str) -> str:
     comments = {
         "servers": "The first members, read at the first start only.",
         "join": "Members that an empty data directory makes this server ask to be added.",
+        "acl_bootstrap_hash": "Only the secret with this hash can become the first management token.",
         "raft_multiplier": "Election time-outs with which a busy machine elects no leader needlessly.",
     }
     common = {"raft_multiplier": SETUP_RAFT_MULTIPLIER, **({"region": region} if region != "global" else {})}
     return toml(heading, {**settings, **common}, comments).decode()
 
 
-def _write(files: Mapping[Path, str]) -> None:
-    """Write all the files, or none of them if any exists already. Raises Failed."""
+def _must_be_new(files: Iterable[Path]) -> None:
     there = [str(path) for path in files if paths.exists(path)]
     if there:
         raise Failed(f"{', '.join(there)} exists already; give another --dir, or remove it")
+
+
+def _write(files: Mapping[Path, str]) -> None:
+    """Write all the files, or none of them if any exists already. Raises Failed."""
+    _must_be_new(files)
     try:
         for path, text in files.items():
             path.parent.mkdir(parents=True, exist_ok=True)
@@ -317,9 +331,9 @@ def _show_first_steps(directory: Path, first: _Node, insecure: bool) -> None:
         echo(f"Then, from here:\n  export VOLSTORE_ADDR=http://{address}\n  volstore operator health")
         return
     authority = shlex.quote(str((directory / "tls" / "ca.pem").absolute()))
-    secret = shlex.quote(str((directory / "token").absolute()))
+    secret = shlex.quote(str((directory / _TOKEN_FILE).absolute()))
     echo("Then, from here, make the first token, which may do everything, and use it:")
     echo(f"  export VOLSTORE_ADDR=https://{address} VOLSTORE_CACERT={authority}")
-    echo(f"  volstore acl bootstrap --secret-file {secret}")
+    echo(f"  volstore acl bootstrap {secret} > /dev/null")
     echo(f"  export VOLSTORE_TOKEN=$(cat {secret})")
     echo("  volstore operator health")
