@@ -65,7 +65,7 @@ def _set_up(folder: Path, port: int | None) -> None:
     earlier = [number for number in (1, 2) if (folder / SERVERS[number] / "volstore.toml").exists()]
     starting = [subprocess.Popen([*_VOLSTORE, "setup", *server(n)], stdout=subprocess.DEVNULL) for n in earlier]
     try:
-        tokens = dict(re.findall(r"setup (server|node) --join (\S+)", _setup(*server(0))))
+        tokens = dict(re.findall(r"setup (server|node) --join -.*\n.*: (\S+)", _setup(*server(0))))
         for process in starting:
             if process.wait():
                 raise subprocess.CalledProcessError(process.returncode, process.args)
@@ -75,16 +75,20 @@ def _set_up(folder: Path, port: int | None) -> None:
             process.wait()
     for number in (1, 2):
         if number not in earlier:
-            _setup(*server(number), "--join", tokens["server"])
+            _setup(*server(number), "--join", "-", stdin=tokens["server"])
     if os.geteuid() == 0:
-        _setup("node", "--name", NODE, "--dir", str(folder / NODE), "--join", tokens["node"], "--plugin", "dir")
+        _setup(
+            "node", "--name", NODE, "--dir", str(folder / NODE), "--join", "-", "--plugin", "dir", stdin=tokens["node"]
+        )
     else:
         print("\nA node needs root, so there is none")
 
 
-def _setup(*arguments: str) -> str:
+def _setup(*arguments: str, stdin: str = "") -> str:
     print(f"\n$ volstore setup {shlex.join(arguments)}", flush=True)
-    done = subprocess.run([*_VOLSTORE, "setup", *arguments], stdout=subprocess.PIPE, text=True, check=False)
+    done = subprocess.run(
+        [*_VOLSTORE, "setup", *arguments], input=stdin, stdout=subprocess.PIPE, text=True, check=False
+    )
     print(done.stdout, end="", flush=True)
     done.check_returncode()
     return done.stdout

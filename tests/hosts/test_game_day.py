@@ -9,6 +9,7 @@ from pathlib import Path
 
 from tests.drill.test_guide import section
 from tests.hosts.helpers import typed
+from tests.invitations import with_tokens
 from volstore.drill.timeouts import INSTALLED
 
 _TIMED = ("Outage of ", "No failed request")
@@ -27,7 +28,7 @@ def test_a_cluster_from_setup_passes_the_drills_of_its_printed_file(lab):
     hosts = [lab.host(name, wait=False) for name in ("s1", "s2", "s3")]
     for host in hosts:
         host.wait_for_boot()
-    join = re.search(r"volstore setup server --join \S+", typed(hosts[0], "volstore setup server"))[0]
+    join = re.search(r"volstore setup server --join \S+", with_tokens(typed(hosts[0], "volstore setup server")))[0]
     for host in hosts[1:]:
         typed(host, join)
     _stand_in_for_ssh(lab.directory, hosts)

@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from tests.hosts.helpers import as_after_pip, typed
 from tests.hosts.host import CHECKOUT
 from tests.hosts.lab import until
+from tests.invitations import with_tokens
 from volstore import shipped
 
 PASSWORD = "a-password-that-must-not-lie-around"
@@ -112,7 +113,7 @@ def test_every_server_is_replaced_and_removed_hosts_are_as_before(lab):
     assert state_of(h1) == before[h1]
 
     # The same machine starts over, as a cluster of its own.
-    as_node = re.search(r"volstore setup node --join \S+", typed(h1, "volstore setup server"))[0]
+    as_node = re.search(r"volstore setup node --join \S+", with_tokens(typed(h1, "volstore setup server")))[0]
     typed(h1, f"{as_node} --plugin dir; volstore volume status; volstore setup remove --yes")
     h1.sh("rm -rf /var/lib/volstore/volumes")
     assert state_of(h1) == before[h1]

@@ -4,6 +4,7 @@ import re
 
 from tests.hosts.helpers import typed
 from tests.hosts.lab import until
+from tests.invitations import with_tokens
 
 _CLASS = """echo 'class "default" { plugin_id = "dir" }' | volstore class apply -"""
 
@@ -16,7 +17,7 @@ def test_a_node_becomes_the_server_of_a_new_cluster_and_all_mounts_stay(lab):
     lost, a, b = hosts = [lab.host(name, wait=False) for name in ("lost", "a", "b")]
     for host in hosts:
         host.wait_for_boot()
-    joining = re.search(r"volstore setup node --join \S+", typed(lost, "volstore setup server"))[0]
+    joining = re.search(r"volstore setup node --join \S+", with_tokens(typed(lost, "volstore setup server")))[0]
     for host in hosts:
         typed(host, f"{joining} --plugin dir")
     typed(lost, _CLASS)

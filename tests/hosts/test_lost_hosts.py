@@ -9,6 +9,7 @@ import pytest
 from tests.hosts.helpers import typed
 from tests.hosts.host import Host
 from tests.hosts.lab import until
+from tests.invitations import with_tokens
 
 pytestmark = pytest.mark.nightly
 STORAGE = "--shared-dir /srv/shared"
@@ -30,7 +31,7 @@ def reinstall(lab, lost, printed):
     shutil.rmtree(lost.disk)
     fresh = lab.hosts[lab.hosts.index(lost)] = Host(lab, lost.name, lab.hosts.index(lost) + 1, lost.binds, ())
     fresh.boot()
-    typed(fresh, re.search(rf"volstore setup server --join \S+ --name {fresh.name} .*", printed)[0])
+    typed(fresh, re.search(rf"volstore setup server --join \S+ --name {fresh.name} .*", with_tokens(printed))[0])
     return fresh
 
 
@@ -42,7 +43,9 @@ def is_healthy(host):
 def hosts(lab):
     """The service runs on a, and waits on b."""
     a, b, c = (lab.host(name) for name in "abc")
-    joining = re.search(r"volstore setup server --join .*", typed(a, f"volstore setup server {STORAGE}"))[0]
+    joining = re.search(r"volstore setup server --join .*", with_tokens(typed(a, f"volstore setup server {STORAGE}")))[
+        0
+    ]
     for host in (b, c):
         typed(host, joining)
     typed(a, f"volstore mount --class shared db /mnt; echo rows > /mnt/file; volstore unmount db; {INSTALL}")

@@ -8,6 +8,7 @@ import pytest
 from tests.hosts.helpers import typed
 from tests.hosts.host import CHECKOUT
 from tests.hosts.lab import until
+from tests.invitations import with_tokens
 from volstore import shipped
 
 CONTROL = "Package: volstore\nVersion: 1\nArchitecture: all\nMaintainer: volstore\nDescription: units and scripts\n"
@@ -46,7 +47,9 @@ def test_an_upgrade_restarts_all_but_the_service_and_no_server_that_the_majority
     for host in hosts:
         host.sh("rm -f /usr/sbin/policy-rc.d")
         install(host)
-    joining = re.search(r"volstore setup server --join .*", typed(a, "volstore setup server --plugin dir"))[0]
+    joining = re.search(
+        r"volstore setup server --join .*", with_tokens(typed(a, "volstore setup server --plugin dir"))
+    )[0]
     for host in (b, c):
         typed(host, joining)
     typed(a, "volstore class init - | volstore class apply -; volstore volume create db --class fast --node a")
@@ -77,7 +80,9 @@ def test_an_upgrade_restarts_all_but_the_service_and_no_server_that_the_majority
 
 def test_the_units_start_again_after_a_removal_as_by_an_upgrade_of_debian_and_only_a_purge_disables_them(lab):
     install(host := lab.host("a"))
-    joining = re.search(r"volstore setup node --join \S+", typed(host, f"volstore setup server --host {host.address}"))
+    joining = re.search(
+        r"volstore setup node --join \S+", with_tokens(typed(host, f"volstore setup server --host {host.address}"))
+    )
     typed(host, f"{joining[0]} --plugin dir")
 
     # An earlier release didn't write the first drop-in, and the owner has made the second their own.

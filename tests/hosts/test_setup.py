@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from tests.hosts.helpers import as_after_pip, typed
 from tests.hosts.lab import until
+from tests.invitations import with_tokens
 
 _CLASS = """echo 'class "default" { plugin_id = "dir" }' | volstore class apply -"""
 
@@ -20,7 +21,9 @@ def test_four_commands_lead_to_a_container_with_a_volume(lab):
     assert "`chmod -R a+rX /root/venv`" in s3.run("chmod 750 /root/venv; volstore setup server").stdout
     s3.sh("chmod -R a+rX /root/venv")
     assert s3.run("ls /etc/volstore || id volstore").returncode != 0
-    as_server, as_node = re.findall(r"^  (volstore setup \w+ --join \S+)", typed(s1, "volstore setup server"), re.M)
+    as_server, as_node = re.findall(
+        r"^  (volstore setup \w+ --join \S+)", with_tokens(typed(s1, "volstore setup server")), re.M
+    )
     with ThreadPoolExecutor() as pool:
         docker = pool.submit(h1.engine, "docker")
         typed(s2, as_server)

@@ -8,6 +8,7 @@ import sys
 from tests.hosts.helpers import typed
 from tests.hosts.host import CHECKOUT
 from tests.hosts.lab import until
+from tests.invitations import with_tokens
 from tests.process.builds import OLDER_RELEASES
 from tests.releases.trees import check_out
 from volstore import shipped
@@ -45,7 +46,7 @@ def test_an_install_by_pip_is_upgraded_while_a_volume_is_in_use(lab, tmp_path):
     without_volstore(host)
     host.sh(f"{_WITHOUT_INDEX}; /opt/volstore/bin/pip install .")
     old_version = host.sh("volstore version")
-    as_node = re.search(r"volstore setup node --join \S+", typed(host, "volstore setup server"))[0]
+    as_node = re.search(r"volstore setup node --join \S+", with_tokens(typed(host, "volstore setup server")))[0]
     typed(host, f"{as_node} --plugin dir")
     typed(host, """echo 'class "default" { plugin_id = "dir" }' | volstore class apply -""")
     typed(host, "volstore volume create --class default db; volstore mount db /srv/db")

@@ -160,7 +160,7 @@ def replace_the_nas(cluster, a):
     nas = cluster.nas()
     nas.sh("mkdir /export/new; exportfs -o rw,no_root_squash,no_subtree_check 10.0.0.0/16:/export/new")
     a.sh(f"echo {nas.address} nas2 >>/etc/hosts")
-    a.sh(recipe("setups/storage.md", "Replace the NAS").replace("TOKEN", cluster.join_token))
+    a.sh(recipe("setups/storage.md", "Replace the NAS").replace("--join -", f"--join {cluster.join_token}"))
     nas.sh(f"rm -r {EXPORT}/* {EXPORT}/.volstore")
 
 

@@ -26,7 +26,7 @@ def test_a_container_finds_its_data_on_another_host_and_in_a_snapshot(own_cluste
         guest.import_busybox()
         # A guest needs long for its first container, and a volume that no container takes within a minute is released.
         guest.sh("podman run --rm busybox true")
-        return guest.sh(setup.replace("TOKEN", cluster.join_token))
+        return guest.sh(setup.replace("--join -", f"--join {cluster.join_token}"))
 
     for printed in at_once(*(partial(prepare, guest) for guest in guests)):
         assert printed.splitlines()[-2:] == ["Plugin nfs is healthy", "Class nfs makes its volumes"]

@@ -15,6 +15,7 @@ from functools import partial
 
 from tests.hosts.host import CHECKOUT
 from tests.hosts.root import POSTGRESQL
+from tests.invitations import with_tokens
 from tests.machines import package
 from tests.machines.lab import HUB, at_once
 from tests.machines.replicas import Replicas
@@ -126,8 +127,8 @@ class ThreeHosts:
             command = command.replace(word, ours)
         with self.tools.explaining():
             printed = self.hosts[name].sh(f"cd /root; {command}", timeout=400 * self.lab.clock.slowdown)
-        if "--join" not in command and (token := re.search(r"setup server --join (\S+)", printed)):
-            self.words["SERVER_TOKEN"] = token[1]
+        if "--join" not in command and (token := re.search(r"setup server --join (\S+)", with_tokens(printed))):
+            self.words["--join - "] = f"--join {token[1]} "
         self.printed.append(printed)
         return printed
 

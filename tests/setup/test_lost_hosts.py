@@ -10,6 +10,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.csi.world import needs_root
+from tests.invitations import with_tokens
 from tests.process.builds import OLDER_RELEASES
 from tests.process.sites import a_site, node_body
 from tests.releases.trees import check_out
@@ -107,7 +108,7 @@ def test_beside_a_dead_server_no_other_restarts_and_one_command_retires_it(site,
     with pytest.raises(Failed, match="without s2 there would be 1 of 3 voters"):
         host_restart.restart_in_turn(site.client(), "s2", pytest.fail)
 
-    line = re.search("volstore setup server (--join .*)", site.done("node", "replace", "s3"))[1]
+    line = re.search("volstore setup server (--join .*)", with_tokens(site.done("node", "replace", "s3")))[1]
     assert "`volstore setup token create --role server`" in " ".join(site.problems("s1"))
     with pytest.raises(Failed, match="can't do without it"):
         host_restart.restart_in_turn(site.client(), "s2", pytest.fail)

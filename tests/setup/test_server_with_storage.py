@@ -6,6 +6,7 @@ import shlex
 import pytest
 
 from tests.csi.world import needs_root
+from tests.invitations import with_tokens
 from tests.process.sites import a_site
 from volstore.setup.services import Processes
 
@@ -34,7 +35,7 @@ def test_the_printed_line_adds_a_second_such_machine():
         assert "Would also make this machine the node s1" in site.done(*first, "--dry-run")
         said = site.done(*first)
         assert "volstore class init - | volstore class apply -" in said
-        printed = re.search(r"setup server (--join .*)", said)[1]
+        printed = re.search(r"setup server (--join .*)", with_tokens(said))[1]
         site.done(*site.server("s2", *printed.split()), on="s2")
 
         client = site.client()
@@ -42,7 +43,7 @@ def test_the_printed_line_adds_a_second_such_machine():
         assert len(client.get("/v1/operator/raft/configuration")["Servers"]) == 2
         types = sorted(token["Type"] for token in client.get("/v1/acl/tokens") if token["Type"].startswith("join"))
         assert types == ["join-node", "join-server"]
-        assert "--join volstore-server-" not in site.done(*first)
+        assert "volstore-server-" not in site.done(*first)
 
 
 @pytest.mark.timeout(600)
@@ -60,6 +61,6 @@ def test_the_line_that_replace_prints_gives_a_fresh_host_the_storage_of_the_lost
         code, said = site.run("node", "replace", "n1")
         assert (code, "this drops the fence device of n1" in said, "hunter2" in said) == (0, True, False), said
         assert "volstore node fence-device set -- n1 fence_ipmilan" in said
-        printed = shlex.split(re.search("volstore setup node (--join .*)", said)[1])
+        printed = shlex.split(re.search("volstore setup node (--join .*)", with_tokens(said))[1])
         assert printed[2:] == ["--name", "n1", *storage]
         assert "Plugin nas is healthy" in site.done(*site.node("fresh", *printed), on="fresh")

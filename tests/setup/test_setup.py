@@ -19,6 +19,7 @@ from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from tests.csi.world import needs_root, until
+from tests.invitations import with_tokens
 from tests.process.sites import a_site, node_body, status_of
 from volstore.protocol.join_token import parse_join_token
 from volstore.setup import machine as machine_module
@@ -34,7 +35,7 @@ def site():
     with a_site() as site:
         said = site.done(*site.server("s1"))
         assert "Keep the token for servers secret" in said
-        site.printed = dict(re.findall(r"setup (server|node) --join (\S+)", said))
+        site.printed = dict(re.findall(r"setup (server|node) --join (\S+)", with_tokens(said)))
         yield site
 
 
@@ -159,7 +160,7 @@ def interrupted(site, arguments):
 @needs_root
 def test_one_machine_becomes_server_and_node_though_each_step_is_interrupted():
     with a_site() as site:
-        token = re.findall(r"setup node --join (\S+)", interrupted(site, site.server("k")))[0]
+        token = re.findall(r"setup node --join (\S+)", with_tokens(interrupted(site, site.server("k"))))[0]
         interrupted(site, site.node("k", "--join", token))
         assert "Plugin dir is healthy" in site.done(*site.node("k", "--plugin", "dir"))
         assert [node["Name"] for node in site.client("k").get("/v1/nodes")] == ["k"]
@@ -252,7 +253,7 @@ def write_through_renewals(site, name, files):
 @needs_root
 def test_certificates_renew_under_load_without_the_first_server_and_after_their_end():
     with a_site(VOLSTORE_TLS_CERT_LIFETIME=f"{LIFETIME}s") as site:
-        tokens = dict(re.findall(r"setup (server|node) --join (\S+)", site.done(*site.server("s1"))))
+        tokens = dict(re.findall(r"setup (server|node) --join (\S+)", with_tokens(site.done(*site.server("s1")))))
         site.done(*site.node("h1", "--join", tokens["node"]))  # it gets to know the later servers by itself
         for name in ("s2", "s3"):
             site.done(*site.server(name, "--join", tokens["server"]))

@@ -6,6 +6,7 @@ import stat
 import pytest
 
 from tests.csi.world import needs_root
+from tests.invitations import with_tokens
 from tests.process.sites import a_site
 from volstore.cli import main
 from volstore.setup.node import NodeSetup
@@ -16,7 +17,7 @@ pytestmark = [pytest.mark.xdist_group("setup-storage"), needs_root]
 @pytest.fixture(scope="module")
 def site():
     with a_site() as site:
-        site.join = ("--join", re.search(r"setup node --join (\S+)", site.done(*site.server("s1")))[1])
+        site.join = ("--join", re.search(r"setup node --join (\S+)", with_tokens(site.done(*site.server("s1"))))[1])
         yield site
 
 

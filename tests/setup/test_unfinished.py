@@ -25,7 +25,7 @@ def test_servers_join_and_leave_and_no_stop_on_the_way_leaves_a_token():
         with mock.patch.object(services, "_QUIET_SECONDS", 0):
             said = site.done(*site.server("s1"))
         assert ("doesn't answer at" in said, "is the server running" in said) == (True, False), said
-        assert "--join volstore-server-" in site.done(*site.server("s1"))  # Nothing has joined yet.
+        assert "this token: volstore-server-" in site.done(*site.server("s1"))  # Nothing has joined yet.
         (backups := site.folder / "backups").mkdir()
         restart(site, "s1", f'backup_to = "{backups}"\nheartbeat_interval = "80ms"\nfollow_moves = false\n')
 
@@ -38,8 +38,8 @@ def test_servers_join_and_leave_and_no_stop_on_the_way_leaves_a_token():
         settings = tomllib.loads((site.folder / "s2/volstore.toml").read_text())
         assert (settings["heartbeat_interval"], settings["follow_moves"]) == ("80ms", False)
         repeated = site.done(*site.server("s1"))
-        assert "--join volstore-server-" not in repeated
-        assert "setup node --join volstore-node-" in repeated
+        assert "volstore-server-" not in repeated
+        assert "this token: volstore-node-" in repeated
 
         site.done("server", "remove", "s2")
         until((site.folder / "s2/data/removed").exists, "s2 hears of its removal")

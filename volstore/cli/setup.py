@@ -35,7 +35,7 @@ _TYPE = "join-"
 _HOST = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?")
 
 _join = click.option(
-    "--join", metavar="TOKEN", help="A join token; `-` reads it from stdin, where `ps` doesn't show it."
+    "--join", metavar="TOKEN", help="`-` asks for a join token, or reads it from stdin, so that `ps` doesn't show it."
 )
 _name = click.option("--name", metavar="NAME", help="Its name, unique in the cluster. [the host's name]")
 _directory = click.option(
@@ -64,9 +64,9 @@ def setup() -> None:
     """Make this machine a server or a node of a secured cluster.
 
     \b
-    s1$ volstore setup server      # prints the lines for the other machines
-    s2$ volstore setup server --join TOKEN
-    h1$ volstore setup node --join TOKEN --nfs nas:/export/volumes
+    s1$ volstore setup server      # prints the commands and tokens for the other machines
+    s2$ volstore setup server --join -
+    h1$ volstore setup node --join - --nfs nas:/export/volumes
 
     A server that is given storage, such as --replicated 50GiB, also becomes a node. `volstore setup remove` undoes
     both. Each command is safe to repeat, and never overwrites a secret.
@@ -77,8 +77,8 @@ def setup() -> None:
     examples=[
         "volstore setup server",
         "volstore setup server --strict-register single",
-        "volstore setup server --join TOKEN --host 10.0.0.2",
-        "volstore setup server --join TOKEN --replicated 50GiB --reset-on-failure",
+        "volstore setup server --join - --host 10.0.0.2",
+        "volstore setup server --join - --replicated 50GiB --reset-on-failure",
     ],
     params=list(_STORAGE),
     sections=dict.fromkeys(["plugins", *(option.name or "" for option in _STORAGE)], "Storage of a node"),
@@ -153,7 +153,7 @@ gets a context that may read. On a node, repeat it to add a plugin."""
     help="\n\n".join([_NODE_HELP, *(options.help for options in _OF_PLUGINS.values())]),
     examples=[
         *(example for options in _OF_PLUGINS.values() for example in options.examples),
-        "volstore setup node --join TOKEN --plugin ebs=/run/ebs/csi.sock",
+        "volstore setup node --join - --plugin ebs=/run/ebs/csi.sock",
     ],
     params=list(_STORAGE),
 )
@@ -250,11 +250,17 @@ def _confirm_removal() -> None:
     raise Failed("Nothing was changed")
 
 
+def _from_stdin() -> str:
+    if sys.stdin.isatty():
+        return str(click.prompt("Paste the join token (it stays hidden)", hide_input=True, err=True))
+    return read_file("-")[0]
+
+
 def _token(given: str | None, role: str) -> JoinToken | None:
     if given is None:
         return None
     try:
-        token = parse_join_token(read_file("-")[0] if given == "-" else given)
+        token = parse_join_token(_from_stdin() if given == "-" else given)
     except ValueError as error:
         raise click.UsageError(f"--join: {error}") from None
     if token.role != role:
@@ -317,7 +323,7 @@ def create(client: SyncClient, role: str, ttl: float | None, without: tuple[str,
         made = with_new_secret(client, "/v1/join/token", {**body, "Without": without} if without else body)
     if not form.prints(made):
         echo(made["Token"])
-        complain(f"Its ID is {made['AccessorID']}. Until {_end(made)}: volstore setup {role} --join TOKEN")
+        complain(f"Its ID is {made['AccessorID']}. Until {_end(made)}, `volstore setup {role} --join -` takes it")
 
 
 @tokens.command("list", examples=["volstore setup token list"])

@@ -20,3 +20,9 @@ def with_new_secret(client: SyncClient, path: str, body: Mapping[str, Any] | Non
         if made := client.put(path, body):
             return made
     raise ClientError(f"{_TRIES} tokens were made, but each answer got lost on its way")
+
+
+def invitation(role: str, options: str, token: str) -> str:
+    """Return the command by which a machine joins, and its join token. The token is no part of the command, because all
+    users of that machine could read it in the list of processes."""
+    return f"  volstore setup {role} --join - {options}".rstrip() + f"\n  When it asks, paste this token: {token}"

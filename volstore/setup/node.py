@@ -144,7 +144,9 @@ class NodeSetup:
             raise Failed(f"Error: {error.filename}: {error.strerror}") from None
         if present is None:
             if self._token is None:
-                raise click.UsageError("give --join TOKEN; `volstore setup token create --role node` makes one")
+                raise click.UsageError(
+                    "give `--join -` and a token; `volstore setup token create --role node` makes one"
+                )
         elif present.token_file != self._secret:
             raise Failed(f"Error: {self._settings} is not from this command, and is left as it is")
         elif self._given_name not in (None, present.name):

@@ -12,6 +12,7 @@ import time
 from functools import partial
 from pathlib import Path
 
+from tests.invitations import with_tokens
 from tests.machines import ledger, package, pools, program, replicas, three_hosts, wireguard
 from tests.machines.cache import cached
 from tests.machines.disks import USUAL
@@ -93,7 +94,9 @@ def _make_cluster(a, b, c):
     def add_node(host):
         host.sh(f"volstore setup node --join {tokens['node']} {storage_of(host)}")
 
-    tokens = dict(re.findall(r"setup (server|node) --join (\S+)", a.sh(f"volstore setup server --host {a.address}")))
+    tokens = dict(
+        re.findall(r"setup (server|node) --join (\S+)", with_tokens(a.sh(f"volstore setup server --host {a.address}")))
+    )
     for host in (b, c):
         host.sh(f"volstore setup server --join {tokens['server']}")
     at_once(*(partial(add_node, host) for host in (a, b, c)))

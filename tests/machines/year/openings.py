@@ -10,6 +10,7 @@ import re
 import shutil
 from functools import partial
 
+from tests.invitations import with_tokens
 from tests.machines import package
 from tests.machines.disks import FAULTS, STALLS
 from tests.machines.replicas import LVM
@@ -92,7 +93,9 @@ def _dies_for_good(site, host):
     site.use_token_of(survivor)
     survivor.sh(SAVE_IMAGES)
     _lose_root_disk(site, host, FAULTS["dies"])
-    joining = re.search(r"volstore setup server --join .*", site.sh(f"volstore node replace {host.name}"))[0]
+    joining = re.search(r"volstore setup server --join .*", with_tokens(site.sh(f"volstore node replace {host.name}")))[
+        0
+    ]
     host.root_disk.erase()
     host.own_disk.erase()
     prepare_host(host, package.of_checkout())

@@ -16,7 +16,7 @@ from volstore.cli.nodes import removal, successors
 from volstore.cli.nodes.fences import MUST_BE_RESET, confirm
 from volstore.cli.volumes import copy_states
 from volstore.cli_common.arguments import SingleDash, connected
-from volstore.cli_common.drawn_secrets import with_new_secret
+from volstore.cli_common.drawn_secrets import invitation, with_new_secret
 from volstore.cli_common.output import Failed, NotFound, complain, echo, failing
 from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.common.text import printable
@@ -187,11 +187,11 @@ def _invite(client: SyncClient, hosts: dict[_Host, successors.Successor]) -> Non
                 tokens[role] = with_new_secret(client, "/v1/join/token", {"Role": role, "TTL": TTLS[role]})["Token"]
             except ClientError as error:
                 complain(f"Warning: no join token was made: {error}")
-                tokens[role] = "TOKEN"
-        line = shlex.join(["volstore", "setup", role, "--join", tokens[role], "--name", host.name, *successor.options])
+                tokens[role] = f"(make one with `volstore setup token create --role {role}`)"
+        lines = invitation(role, shlex.join(["--name", host.name, *successor.options]), tokens[role])
         echo()
         for text in (
-            f"On the fresh host {host.name}, within {TTLS[role]}:\n  {line}",
+            f"On the fresh host {host.name}, within {TTLS[role]}:\n{lines}",
             *successor.remarks,
             *successor.steps,
         ):

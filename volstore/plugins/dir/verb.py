@@ -51,8 +51,8 @@ SETUP = SetupOptions(
     "which is not for a running database. The join token lets the first such node give the cluster a class for that "
     "storage.",
     examples=[
-        "volstore setup node --join TOKEN --nfs nas:/export/volumes",
-        "volstore setup node --join TOKEN --shared-dir ceph=/mnt/cephfs/volumes",
+        "volstore setup node --join - --nfs nas:/export/volumes",
+        "volstore setup node --join - --shared-dir ceph=/mnt/cephfs/volumes",
         "volstore setup node --plugin dir",
     ],
     by_name=True,

@@ -37,7 +37,7 @@ SETUP = SetupOptions(
     ],
     help="With --lvm, sizes are enforced, and the node gives the cluster a class in the same way. A group of one host "
     "gets a thin pool of 90% of its free space, with snapshots and clones. A group with --shared has neither.",
-    examples=["volstore setup node --join TOKEN --lvm san --shared"],
+    examples=["volstore setup node --join - --lvm san --shared"],
 )
 
 

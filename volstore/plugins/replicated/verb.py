@@ -72,8 +72,8 @@ SETUP = SetupOptions(
     help="With --replicated on two or more hosts, each volume has copies on two of them, and fails over without a "
     "fence device. Repeat the command with a larger size to enlarge the file.",
     examples=[
-        "volstore setup node --join TOKEN --replicated vg0",
-        "volstore setup node --join TOKEN --replicated 50GiB --reset-on-failure",
+        "volstore setup node --join - --replicated vg0",
+        "volstore setup node --join - --replicated 50GiB --reset-on-failure",
     ],
     also_reads=("group_names", "token"),
 )
