@@ -11,15 +11,15 @@ from volstore.backup.differences import Difference, differences
 from volstore.core.acl.rows import BindingRule
 from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds
-from volstore.core.legacy.commands import RegisterVolumesV2
 from volstore.core.nodes.commands import PutNodePool
 from volstore.core.nodes.rows import NodePool
+from volstore.core.volumes.commands import RegisterVolumes
 
 
 def found(change: Callable[[Machine], object]) -> list[Difference]:
     """The differences after a change of the volume `v`, which a1 reads."""
     machine = machine_with_plugin()
-    machine.done(RegisterVolumesV2((volume(secrets={"k": "hush"}),)))
+    machine.done(RegisterVolumes((volume(secrets={"k": "hush"}),)))
     machine.claim("v", claim("a1"))
     before = machine.restored().state
     change(machine)
@@ -66,5 +66,5 @@ def test_every_field_that_users_set_is_compared() -> None:
 
 
 def test_secrets_are_not_shown() -> None:
-    told = found(lambda machine: machine.done(RegisterVolumesV2((volume(secrets={"k": "other"}),))))
+    told = found(lambda machine: machine.done(RegisterVolumes((volume(secrets={"k": "other"}),))))
     assert told == [Difference("volume", "default/v", "changed", "secrets: changed")]

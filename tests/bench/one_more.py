@@ -27,8 +27,7 @@ from tests.bench.socketless import Socketless
 from tests.core.lifecycle.driver import Driver
 from tests.http.registry import InProcessRegistry
 from volstore.api.routes import api_server
-from volstore.core.cluster_commands import AdoptLevel, AdvanceTime
-from volstore.core.store.levels import LEVEL
+from volstore.core.cluster_commands import AdvanceTime
 from volstore.http.server.settings import HttpSettings
 
 TIMES = 21
@@ -40,7 +39,6 @@ Step = Callable[[int], Awaitable[object]]
 class Server:
     def __init__(self) -> None:
         registry = InProcessRegistry()
-        registry.apply(AdoptLevel(LEVEL))
         registry.apply(AdvanceTime(0, 0, 1))
         self._http = api_server(registry, HttpSettings(idle_timeout=3600.0))
         self._others = 0.0

@@ -25,7 +25,7 @@ from tests.core.machine import volume
 from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
 from volstore.api.routes import api_server
-from volstore.core.legacy.commands import RegisterVolumesV2
+from volstore.core.volumes.commands import RegisterVolumes
 from volstore.http.server.settings import HttpSettings
 from volstore.server.sample import sample_nodes
 
@@ -74,7 +74,7 @@ async def _measure(count: int) -> dict[str, float]:
     seconds, processor = [], []
     for number in range(1, EVENTS + 1):
         started, used = time.perf_counter(), time.process_time()
-        registry.apply(RegisterVolumesV2((row,)))
+        registry.apply(RegisterVolumes((row,)))
         await until(partial(_told, listeners, number), what="all listeners are told")
         seconds.append(time.perf_counter() - started)
         processor.append(time.process_time() - used)

@@ -12,7 +12,7 @@ from tests.cli.conftest import Cli, Registries, write
 from tests.core.machine import controller, node, put_node, volume
 from tests.http.conftest import stub
 from tests.http.registry import InProcessRegistry
-from volstore.core.legacy.commands import RegisterVolumesV2
+from volstore.core.volumes.commands import RegisterVolumes
 
 
 @pytest.fixture
@@ -74,7 +74,7 @@ async def test_a_report_names_the_allocations_that_were_refused(registry: InProc
 
 async def test_a_verbose_list_has_the_disks_of_its_volumes(registry: InProcessRegistry, cli: Cli) -> None:
     registry.apply(put_node(node(controller_plugins={"p": controller()})))
-    registry.apply(RegisterVolumesV2((volume("a", external_id="disk-a"), volume("b", external_id="disk-b"))))
+    registry.apply(RegisterVolumes((volume("a", external_id="disk-a"), volume("b", external_id="disk-b"))))
     result = await cli("volume", "status", "-verbose", "-namespace=*", "-filter", "ID == a")
     assert result.stdout.endswith(" Nodes\ndisk-a       OK (registered as default/a)  <none>\n"), result
 

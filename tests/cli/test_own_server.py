@@ -16,8 +16,7 @@ from tests.core.machine import volume
 from tests.http.registry import InProcessRegistry
 from volstore.api import history as endpoint
 from volstore.cli import history
-from volstore.core.legacy.commands import RegisterVolumesV2
-from volstore.core.volumes.commands import DeregisterVolume
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.server.sample import try_next
 
 __all__ = ["registry"]
@@ -237,7 +236,7 @@ async def test_more_changes_than_one_answer_may_have_come_in_pages(
     plugin = registry.state.plugins()[0].id
     at_once = tuple(volume(f"v{number}", plugin_id=plugin) for number in range(5))
     for volumes in (at_once, at_once[:1], at_once[1:2]):
-        registry.apply(RegisterVolumesV2(tuple(replace(one, context={"n": str(len(volumes))}) for one in volumes)))
+        registry.apply(RegisterVolumes(tuple(replace(one, context={"n": str(len(volumes))}) for one in volumes)))
     registry.apply(DeregisterVolume("default", "v0"))
     told = await cli("volume", "history", "--all")
     assert told.code == 0, told.stderr

@@ -12,9 +12,10 @@ from tests.core.machine import allocation, fingerprint, node, put_node, volume
 from volstore.core.attachments.commands import ReportAttachments
 from volstore.core.attachments.rows import TargetState, VolumeState
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
+from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import WRITE
-from volstore.core.legacy.commands import ClaimVolumeV3, RegisterVolumesV2
 from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.volumes.commands import RegisterVolumes
 
 
 def named(id, name):
@@ -30,9 +31,9 @@ async def registry(registries, monkeypatch):
     for command in (
         named("-n1", "web-1"),
         named("n2", "web-2"),
-        RegisterVolumesV2((volume("-help", external_id="disk"),)),
+        RegisterVolumes((volume("-help", external_id="disk"),)),
         PutAllocationsAnywhere((allocation("a1", node_id="-n1"), allocation("a2", node_id="n2"))),
-        ClaimVolumeV3("default", "-help", "a1", WRITE),
+        ClaimVolume("default", "-help", "a1", WRITE),
     ):
         assert registry.apply(command).status == 200
     reports(registry)
@@ -103,9 +104,9 @@ async def test_an_id_counts_before_a_name(registry, cli):
 @pytest.mark.parametrize("name", ["web 5", 'a"b\\c', "/srv", "ü"])
 async def test_detach_takes_a_nodes_name(registry, cli, name):
     registry.apply(put_node(node("n5", name=name, node_plugins={"p": fingerprint()})))
-    registry.apply(RegisterVolumesV2((volume("w"),)))
+    registry.apply(RegisterVolumes((volume("w"),)))
     registry.apply(PutAllocationsAnywhere((allocation("a5", node_id="n5"),)))
-    assert registry.apply(ClaimVolumeV3("default", "w", "a5", WRITE)).status == 200
+    assert registry.apply(ClaimVolume("default", "w", "a5", WRITE)).status == 200
     registry.apply(SetNodeStatus("n5", "down"))
     done = await cli("volume", "detach", "w", name)
     assert (done.stderr, done.stdout) == ("", "Volume w is free of node n5\n")

@@ -7,25 +7,27 @@ from hashlib import sha256
 from msgspec.structs import replace
 
 from tests.core.attachments.helpers import managed, report
-from tests.core.machine import Machine, allocation, volume
+from tests.core.legacy.forms import as_released
+from tests.core.machine import Machine, allocation, set_device, volume
 from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import WRITE
 from volstore.core.failover.commands import BeginFence, ReportFence, SetFailover
 from volstore.core.failover.problems import of_failover
-from volstore.core.legacy.commands import PutFenceDevice
+from volstore.core.failover.rows import Switch
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.standbys.commands import JoinQueue
-from volstore.protocol.fence_devices import ATTRIBUTE
+from volstore.core.store.levels import LEVEL
+from volstore.protocol.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
 
 KEY = ("default", "v")
 PASSWORD = "hunter2; $(x)"
 
 
-def fleet(*, attaches=False, claimed=True):
+def fleet(*, attaches=False, claimed=True, level=LEVEL):
     """The automatic volume v is on a, and b waits for it. c has no fence device."""
-    machine = Machine().measured()
+    machine = Machine(level).measured()
     for id in "abc":
         told = managed(id, attaches=attaches)
         machine.done(replace(told, node=replace(told.node, attributes={ATTRIBUTE: "/usr/sbin"})))
@@ -34,7 +36,7 @@ def fleet(*, attaches=False, claimed=True):
     machine.done(SetFailover(*KEY, "automatic"))
     machine.done(PutAllocationsAnywhere(tuple(allocation(id, node_id=id) for id in "abc")))
     for id in "ab":
-        machine.done(PutFenceDevice(id, "fence_ipmilan", {"ip": f"bmc-{id}", "password": PASSWORD}))
+        machine.done(as_released(set_device(id, "fence_ipmilan", {"ip": f"bmc-{id}", "password": PASSWORD}), level))
     if claimed:
         machine.done(ClaimVolume(*KEY, "a", WRITE))
         machine.done(JoinQueue(*KEY, "b", "boot", "run"))
@@ -70,11 +72,21 @@ def problems(machine):
     return " | ".join(f"{one.kind}: {one.text}" for one in of_failover(machine.state))
 
 
-def restore(machine, data, by=RestoreBackup, **how):
+def restore(machine, data, **how):
     machine.done(BeginRestore("r", len(data), sha256(data).digest()))
     machine.done(RestorePiece("r", 1, data))
-    machine.done(by("r", **how))
+    machine.done(as_released(RestoreBackup("r", **how), machine.state.level))
 
 
 def backup(machine):
     return b"".join(machine.fsm.capture().chunks())
+
+
+def switch(program="fence_apc", **options):
+    return Switch(program=program, options=options)
+
+
+def register(machine, id, **more):
+    told = managed(id, attaches=False)
+    attributes = {ATTRIBUTE: "/usr/sbin", GROUPS_ATTRIBUTE: "true", **more}
+    machine.done(replace(told, node=replace(told.node, attributes=attributes)))

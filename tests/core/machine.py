@@ -10,10 +10,13 @@ from volstore.core.claims.rows import RELEASE, Allocation, Claim
 from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
+from volstore.core.failover.device_commands import SetFenceDevice
+from volstore.core.failover.rows import Switch
 from volstore.core.fsm import Fsm
 from volstore.core.nodes.commands import ReportNode, UpdateDrain
 from volstore.core.nodes.rows import ControllerInfo, Drain, Fingerprint, Node, Plugin, reported
 from volstore.core.state import State
+from volstore.core.store.levels import LEVEL
 from volstore.core.store.logtime import MAX_STEP
 from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
 from volstore.core.volumes.commands import RegisterVolumes
@@ -22,11 +25,21 @@ from volstore.core.volumes.rows import Volume
 SECOND = 10**9
 
 
-class Machine:
-    """Applies commands as the log does: as bytes, each stamped a second after the one before."""
+def fsm_at(level: int = LEVEL) -> Fsm:
+    """An empty state machine that has adopted `level`, without using up an index for that."""
+    fsm = Fsm()
+    fsm.state.level = level
+    return fsm
 
-    def __init__(self) -> None:
-        self.fsm = Fsm()
+
+class Machine:
+    """Applies commands as the log does: as bytes, each stamped a second after the one before.
+
+    The state begins at the feature level `level`. As in an old log, a command of a higher level raises that level.
+    """
+
+    def __init__(self, level: int = LEVEL) -> None:
+        self.fsm = fsm_at(level)
         self.clock = 1_700_000_000 * SECOND
 
     @property
@@ -150,6 +163,11 @@ def drain_node(id: str, on: bool) -> UpdateDrain:
     return UpdateDrain(id, Drain() if on else None, eligible=not on)
 
 
+def set_device(node_id: str, program: str, options: dict[str, str] | None = None) -> SetFenceDevice:
+    """Give a node a single fence device with the default time limits."""
+    return SetFenceDevice(node_id, Switch(program=program, options=options or {}))
+
+
 def put_volumes(namespace: str, volumes: tuple[Volume, ...]) -> RegisterVolumes:
     return RegisterVolumes(tuple(replace(one, namespace=namespace) for one in volumes))
 
@@ -168,7 +186,7 @@ def grant_token(accessor_id, secret_hash=b"", name="", kind="", policies=(), glo
     return PutAclToken(accessor_id, secret_hash, name, kind, policies, global_=global_, ttl=ttl, lasts=ttl)
 
 
-def machine_with_plugin() -> Machine:
-    machine = Machine()
+def machine_with_plugin(level: int = LEVEL) -> Machine:
+    machine = Machine(level)
     machine.done(put_node(node()))
     return machine

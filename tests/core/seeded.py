@@ -6,13 +6,22 @@ import hashlib
 import random
 import sys
 
-from tests.core.machine import SECOND, allocation, controller, fingerprint, node, volume
-from tests.core.steps import NODE_IDS, PLUGIN_IDS, Step, new_fsm, perform
-from volstore.core.claims.allocation_commands import DeleteAllocation
+from tests.core.machine import (
+    SECOND,
+    allocation,
+    claim_volume,
+    controller,
+    fingerprint,
+    node,
+    put_node,
+    put_volumes,
+    volume,
+)
+from tests.core.steps import ADOPTION, NODE_IDS, PLUGIN_IDS, Step, new_fsm, perform
+from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocations
 from volstore.core.claims.commands import DetachVolume
 from volstore.core.codec import Stamped
 from volstore.core.commands import Command
-from volstore.core.legacy.commands import ClaimVolumeV1, PutAllocationsV1, PutNode, RegisterVolumesV1
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.store.outcomes import Idempotency
 from volstore.core.volumes.commands import DeregisterVolume
@@ -25,9 +34,9 @@ def command(draw: random.Random) -> Command:
     allocations = [f"alloc-{number}" for number in range(8)]
     plugins = draw.sample(PLUGIN_IDS, k=3)
     kinds: tuple[Command, ...] = (
-        RegisterVolumesV1("default", tuple(volume(id, plugin_id=plugins[0]) for id in draw.sample(ids, k=3))),
+        put_volumes("default", tuple(volume(id, plugin_id=plugins[0]) for id in draw.sample(ids, k=3))),
         DeregisterVolume(draw.choice(("default", "other")), draw.choice(ids), draw.random() < 0.5),
-        PutNode(
+        put_node(
             node(
                 draw.choice(NODE_IDS),
                 controller_plugins={id: controller(healthy=draw.random() < 0.5) for id in plugins[1:]},
@@ -36,7 +45,7 @@ def command(draw: random.Random) -> Command:
         ),
         SetNodeStatus(draw.choice(NODE_IDS), draw.choice(("ready", "down"))),
         DeleteNode(draw.choice(NODE_IDS)),
-        PutAllocationsV1(
+        PutAllocations(
             tuple(
                 allocation(
                     id, node_id=draw.choice(NODE_IDS), client_status=draw.choice(("running", "lost", "complete"))
@@ -44,7 +53,7 @@ def command(draw: random.Random) -> Command:
                 for id in draw.sample(allocations, k=3)
             )
         ),
-        *(ClaimVolumeV1("default", draw.choice(ids), draw.choice(allocations), draw.randrange(3), 0) for _ in range(4)),
+        *(claim_volume("default", draw.choice(ids), draw.choice(allocations), draw.randrange(3), 0) for _ in range(4)),
         DetachVolume("default", draw.choice(ids), draw.choice(NODE_IDS)),
         DeleteAllocation(draw.choice(allocations)),
     )
@@ -59,6 +68,7 @@ def step(draw: random.Random, number: int) -> Step:
 def main() -> None:
     draw = random.Random(7)
     fsm = new_fsm()
+    perform(fsm, ADOPTION)
     outcomes, content = hashlib.sha256(), hashlib.sha256()
     for number in range(STEPS):
         outcomes.update(perform(fsm, step(draw, number)) + fsm.digest())

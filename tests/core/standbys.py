@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from tests.core.attachments.helpers import managed, report
-from tests.core.machine import Machine, allocation, volume
+from tests.core.machine import Machine, allocation, set_device, volume
 from tests.problems import of_volume
 from volstore.core.attachments.problems import of_queue
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import WRITE
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover.commands import SetFailover
-from volstore.core.legacy.commands import PutFenceDevice
 from volstore.core.standbys.commands import JoinQueue
 from volstore.core.standbys.inventories import ReportInventory
 from volstore.core.standbys.problems import of_service
@@ -26,9 +24,9 @@ MANY = "multi-node-multi-writer"
 SECOND = 10**9
 
 
-def fleet(mode="single-node-writer", *, attaches=False, queued="abc"):
+def fleet(mode="single-node-writer", *, attaches=False, queued="abc", level=LEVEL):
     """Volume v, and nodes with an allocation of their own name."""
-    machine = Machine().measured()
+    machine = Machine(level).measured()
     for id in NODES:
         machine.done(managed(id, attaches=attaches))
         report(machine, id)
@@ -60,10 +58,10 @@ def tell(machine, node, event, text="", **more):
     return machine.done(ReportService(*KEY, node, event, text, **more))
 
 
-def running(*, automatic=True, queued="abc"):
-    machine = fleet(queued=queued)
+def running(*, automatic=True, queued="abc", level=LEVEL):
+    machine = fleet(queued=queued, level=level)
     for node in "abcd":
-        machine.done(PutFenceDevice(node, "fence_ipmilan", {"ip": node}))
+        machine.done(set_device(node, "fence_ipmilan", {"ip": node}))
     machine.done(SetFailover(*KEY, "automatic" if automatic else "manual"))
     machine.done(claim("a"))
     report(machine, "a", "a", staged=True)
@@ -86,9 +84,8 @@ def leave(machine, node):
 
 
 def with_inventories(queued="abc", **images):
-    """As `running`, at the present level. Each run obeys a maintenance and has these images, which a runs."""
+    """As `running`, but each run obeys a maintenance and has these images, which a runs."""
     machine = running(queued=queued)
-    machine.done(AdoptLevel(LEVEL))
     for node in queued:
         finds(machine, node, images=images, used=images if node == "a" else {})
     return machine

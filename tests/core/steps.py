@@ -3,13 +3,24 @@
 from __future__ import annotations
 
 from hypothesis import strategies as st
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
-from tests.core.machine import SECOND, allocation, controller, fingerprint, node, volume
+from tests.core.machine import (
+    SECOND,
+    allocation,
+    claim_volume,
+    controller,
+    fingerprint,
+    node,
+    put_node,
+    put_volumes,
+    volume,
+)
 from volstore.core.answers import RememberAnswer
-from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocations
+from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocations, PutAllocationsAnywhere
 from volstore.core.claims.commands import (
     ClaimKey,
+    ClaimVolume,
     DetachVolume,
     ReleaseClaim,
     SweepClaims,
@@ -17,7 +28,7 @@ from volstore.core.claims.commands import (
 )
 from volstore.core.classes.commands import DeleteClass, PutClass
 from volstore.core.classes.rows import Schedule, VolumeClass
-from volstore.core.cluster_commands import AdvanceTime
+from volstore.core.cluster_commands import AdoptLevel, AdvanceTime
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
 from volstore.core.fsm import Fsm
@@ -46,11 +57,13 @@ from volstore.core.nodes.commands import (
     SetEligibility,
     SetNodeStatus,
     SweepNode,
+    UpdateDrain,
 )
 from volstore.core.nodes.plugin_commands import DeregisterPlugin, RegisterPlugin
 from volstore.core.nodes.rows import Drain, NodePool, SeenVolume, reported
 from volstore.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.core.schedules.rows import OFF
+from volstore.core.store.levels import LEVEL
 from volstore.core.store.outcomes import Idempotency
 from volstore.core.volumes.cas import IfUnchanged
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
@@ -73,8 +86,11 @@ def perform(fsm: Fsm, step: Step) -> bytes:
     return fsm.apply(encode(step))
 
 
+ADOPTION = Stamped(1, AdoptLevel(LEVEL))
+
+
 def new_fsm() -> Fsm:
-    """A state machine with a second namespace, which no command can make yet."""
+    """A state machine with a second namespace. It has no feature level yet, because the steps choose that."""
     fsm = Fsm()
     fsm.state.put_namespace(Namespace(name="other", create_index=1, modify_index=1))
     return fsm
@@ -302,8 +318,37 @@ _claimed: tuple[Step, ...] = (
 )
 A_USED_PLUGIN_IS_REGISTERED = (*_start, Stamped(1, RegisterPlugin("p")), Stamped(1, DeregisterPlugin("p")))
 
-sequences: st.SearchStrategy[list[Step]] = st.builds(
+_old_logs: st.SearchStrategy[list[Step]] = st.builds(
     lambda start, steps: [*start, *steps],
     st.sampled_from((_claimed, _start, _claimed, ())),
     st.one_of(st.lists(_steps, max_size=8), st.lists(_steps, min_size=15, max_size=40)),
 )
+
+
+def _as_today(steps: list[Step]) -> list[Step]:
+    return [ADOPTION, *(replace(step, command=_successor(step.command)) for step in steps)]
+
+
+def _successor(command: Command) -> Command:
+    match command:
+        case RegisterVolumesV1():
+            return put_volumes(command.namespace, command.volumes)
+        case RegisterVolumesV2() | RegisterVolumesV3():
+            return RegisterVolumes(command.volumes, keep_secrets=isinstance(command, RegisterVolumesV3))
+        case PutNode():
+            return put_node(command.node)
+        case ReportNodeV1():
+            return ReportNode(command.node, command.manages)
+        case PutAllocationsV1() | PutAllocationsV2():
+            return PutAllocationsAnywhere(command.allocations)
+        case ClaimVolumeV1():
+            return claim_volume(*astuple(command)[:6])
+        case ClaimVolumeV2() | ClaimVolumeV3():
+            return ClaimVolume(*astuple(command))
+        case UpdateDrainV1():
+            return UpdateDrain(*astuple(command))
+    return command
+
+
+sequences: st.SearchStrategy[list[Step]] = st.one_of(_old_logs.map(_as_today), _old_logs)
+"""Logs of today's commands at the newest level, and old logs, in which the level rises with the commands."""

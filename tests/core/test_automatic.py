@@ -4,44 +4,21 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.attachments.helpers import report
+from tests.core.automatic import WAYS, shared
 from tests.core.backups.helpers import backup_of, restore
 from tests.core.machine import allocation, volume
-from tests.core.standbys import KEY, MANY, SECOND, claim, fleet, join, problems, takes
+from tests.core.standbys import KEY, MANY, SECOND, claim, join, problems, takes
 from tests.problems import of_registry
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import READ, WRITE
-from volstore.core.classes.commands import PutClass
-from volstore.core.classes.rows import VolumeClass
-from volstore.core.cluster_commands import AdoptLevel
-from volstore.core.facts.commands import SetFacts
 from volstore.core.failover.commands import SetFailover
 from volstore.core.failover.fencing import is_spared
 from volstore.core.failover.host_commands import ReportAgent
 from volstore.core.failover.rules import is_automatic
-from volstore.core.legacy.commands import PutFenceDevice
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.refused.commands import ReportRefusedUses
 from volstore.core.refused.rows import RefusedUse
-from volstore.core.volumes.commands import RegisterVolumes
-
-WAYS = {
-    "setting": SetFailover(*KEY, "automatic"),
-    "fact": SetFacts(*KEY, {"failover": "automatic"}),
-    "file": RegisterVolumes((volume("v", access_mode=MANY),), failover={KEY: "automatic"}),
-    "class": PutClass(VolumeClass(name="nfs", plugin_id="p", failover="automatic")),
-}
-
-
-def shared(level=11):
-    machine = fleet(MANY, queued="")
-    machine.done(AdoptLevel(level))
-    for node in "abcd":
-        machine.done(PutFenceDevice(node, "fence_ipmilan", {"ip": node}))
-    machine.done(PutClass(VolumeClass(name="nfs", plugin_id="p")))
-    machine.done(SetFacts(*KEY, {"class": "nfs"}))
-    takes(machine, "a")
-    return machine
 
 
 @pytest.mark.parametrize("way", WAYS)
@@ -74,16 +51,6 @@ def test_a_volume_does_not_return_to_its_automatic_class_while_two_hosts_write_i
     takes(machine, "b")
     machine.done(WAYS["class"])
     assert machine.do(SetFailover(*KEY, "")).status == 409
-
-
-def test_writers_from_before_the_upgrade_stay_and_are_a_problem():
-    machine = shared(level=10)
-    machine.done(WAYS["setting"])
-    takes(machine, "b")
-    machine.done(AdoptLevel(11))
-    machine.done(claim("b"))
-    assert machine.do(claim("c")).status == 409
-    assert "the nodes a, b write it" in problems(machine)["several-writers"]
 
 
 def kinds(machine):

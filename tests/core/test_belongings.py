@@ -6,11 +6,11 @@ from tests.core.lifecycle.fleet import Fleet
 from tests.core.machine import Machine
 from volstore.backup.differences import differences
 from volstore.core.belongings import DECLARED, TABLES, WORLD, OfVolume
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.facts.commands import SetFacts
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.state import State
+from volstore.core.store.levels import LEVEL
 from volstore.core.volumes.commands import DeregisterVolume
 
 FACTS = {"failover": "manual", "snapshot_schedule": "every 6h, kept for 24h", "protected": "false"}
@@ -29,7 +29,6 @@ def test_every_table_says_whether_a_restore_brings_it_back(entry):
 
 def test_a_removed_volume_leaves_no_row_in_the_tables_of_volumes():
     fleet = Fleet()
-    fleet.done(AdoptLevel(10))
     fleet.create()
     before = State.restored([fleet.backup()])
     fleet.done(SetFacts("default", "v", FACTS))
@@ -42,10 +41,9 @@ def test_a_removed_volume_leaves_no_row_in_the_tables_of_volumes():
     assert not {entry.table for entry in TABLES if isinstance(entry, OfVolume)} & fleet.state.counts().keys()
 
 
-@pytest.mark.parametrize(("level", "status"), [(9, 200), (10, 409)])
+@pytest.mark.parametrize(("level", "status"), [(9, 200), (LEVEL, 409)])
 def test_a_host_volume_keeps_its_namespace_from_level_10_on(level, status):
-    machine = Machine()
-    machine.done(AdoptLevel(level))
+    machine = Machine(level)
     machine.done(PutNamespace("lab"))
     machine.state.host_volumes.put(HostVolume(id="h", namespace="lab", name="h", node_id="n1"))
     assert machine.do(DeleteNamespace("lab")).status == status

@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from tests.core.acl.access import do_as, hashed, put_policy, put_token
 from tests.core.kept.conftest import DAILY, WITH_BIN, Site
 from tests.core.lifecycle.fleet import wanted
-from tests.core.machine import node
+from tests.core.machine import node, put_node
 from volstore.core.acl.rows import Caller
 from volstore.core.classes.commands import PutGuardedClass
 from volstore.core.commands import DECLARATIONS, management_only
 from volstore.core.facts.commands import RegisterWithFacts, SetFacts
 from volstore.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, RestoreVolume, RevertToKept, RevertVolume
-from volstore.core.legacy.commands import DeleteVolumeV1, PutNode
+from volstore.core.legacy.commands import DeleteVolumeV1
 from volstore.core.lifecycle.actions.first_use import CreateAtFirstUse
 from volstore.core.lifecycle.commands import (
     CreateVolumes,
@@ -155,7 +155,7 @@ def test_the_owner_has_a_say(way):
 @pytest.mark.parametrize(("namespaces", "status"), [(["other"], 403), (["other", "prod"], 200)])
 def test_a_node_clones_only_what_its_policy_lets_it_mount(namespaces, status):
     site = prepared()
-    site.done(PutNode(node("n3", secret_hash=hashed("secret"))))
+    site.done(put_node(node("n3", secret_hash=hashed("secret"))))
     put_policy(site, "node-n3", rules(*namespaces))
     assert do_as(site, Caller(node_secret_hash=hashed("secret")), CLONE).status == status
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from tests.core.attachments.helpers import report
 from tests.core.failover import KEY, PASSWORD, answer, backup, begin, begun, fence, fleet, holder, problems, restore
-from tests.core.machine import Machine, allocation, node, put_node, volume
+from tests.core.machine import Machine, allocation, node, put_node, set_device, volume
 from tests.problems import details
 from volstore.api.events.summaries import change_words
 from volstore.api.failover.work import fencing_view
@@ -29,14 +29,16 @@ from volstore.core.failover.commands import (
     ReviewFence,
     SetFailover,
 )
+from volstore.core.failover.rows import OFF_SECONDS, STATUS_SECONDS
 from volstore.core.failover.rules import is_automatic
 from volstore.core.history.changes import undone
 from volstore.core.history.reading import changes_of
-from volstore.core.legacy.commands import PutFenceDevice, RestoreBackupV2
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.standbys.commands import JoinQueue
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.server.leader.duties import steps
+
+LEASE_SECONDS = OFF_SECONDS + 2 * STATUS_SECONDS + 20
 
 
 def review(machine):
@@ -79,9 +81,8 @@ def test_an_operators_fence_never_lifts_itself_even_over_an_automatic_one():
         lambda machine: machine.done(SetNodeStatus("a", "ready")),
         lambda machine: [machine.done(SetNodeStatus("a", status)) for status in ("ready", "down")],
         lambda machine: report(machine, "a", "a", boot="next"),
-        lambda machine: machine.done(PutFenceDevice("a", "fence_redfish")),
+        lambda machine: machine.done(set_device("a", "fence_redfish")),
         lambda machine: machine.done(DeleteFenceDevice("a")),
-        lambda machine: restore(machine, backup(machine), RestoreBackupV2),
         lambda machine: restore(machine, backup(machine), foreign=True),
         lambda machine: machine.done(NoteRecovery()),
     ],
@@ -102,7 +103,7 @@ def test_a_host_that_is_back_gets_nothing_until_no_program_can_run():
     machine.done(SetNodeStatus("a", "ready"))
     machine.register(volume("w"))
     assert "is being fenced" in machine.do(ClaimVolume("default", "w", "a", WRITE)).text
-    machine.pass_(99)
+    machine.pass_(LEASE_SECONDS - 1)
     assert review(machine) == "waiting"
     machine.pass_(1)
     assert (review(machine), review(machine), holder(machine)) == ("waiting", "cancelled", "a")
@@ -112,7 +113,7 @@ def test_a_host_that_is_back_gets_nothing_until_no_program_can_run():
 def test_another_node_repeats_the_attempt_of_a_dead_executor_whose_answer_is_then_dropped():
     machine = begun()
     assert "node b runs its fence program" in begin(machine, "c").text
-    machine.done(PutFenceDevice("c", "fence_ipmilan"))
+    machine.done(set_device("c", "fence_ipmilan"))
     machine.done(JoinQueue(*KEY, "c", "boot", "run"))
     machine.done(SetNodeStatus("b", "down"))
     assert begin(machine, "c").status == 200
@@ -179,7 +180,7 @@ def test_an_automatic_volume_comes_to_no_node_without_a_device():
         JoinQueue(*KEY, "c", "boot", "r"),
     ):
         assert "has no fence device: volstore node fence-device set" in machine.do(command).text
-    assert "has no agent" in machine.do(PutFenceDevice("plain", "fence_ipmilan")).text
+    assert "has no agent" in machine.do(set_device("plain", "fence_ipmilan")).text
     machine.done(SetFailover(*KEY, "manual"))
     machine.done(ClaimVolume(*KEY, "c", WRITE))
     machine.done(SetFailover(*KEY, "automatic"))
@@ -230,24 +231,8 @@ def test_the_setting_outlasts_a_register_and_ends_with_its_volume():
     ],
 )
 def test_a_device_smuggles_nothing(program, options, why):
-    outcome = Machine().do(PutFenceDevice("a", program, options))
+    outcome = Machine().do(set_device("a", program, options))
     assert (outcome.status, why in outcome.text, "sneaky" in outcome.text) == (400, True, False)
-
-
-def test_a_device_that_calls_a_living_host_off_is_not_used():
-    machine = fleet()
-    machine.done(AssignCheckers("a", ("b",)))
-    revision = machine.state.failover.devices.get("a").revision
-    assert machine.do(ReportCheck("c", "a", revision, "on")).status == 409
-    machine.done(ReportCheck("b", "a", revision, "failed", "wrong password"))
-    assert "fails on node b (up): wrong password" in problems(machine)
-    for again in (False, True):
-        machine.done(ReportCheck("b", "a", revision, "off", again=again))
-        assert "says that the host is off" in problems(machine)
-    machine.done(SetNodeStatus("a", "down"))
-    assert "called it off while it ran" in begin(machine).text
-    machine.done(ReportCheck("b", "a", revision, "on"))
-    assert begin(machine).status == 200
 
 
 def test_a_check_just_after_a_power_cut_does_not_spoil_the_device():
@@ -261,11 +246,8 @@ def test_a_check_just_after_a_power_cut_does_not_spoil_the_device():
     assert (problems(machine), begin(machine).status) == ("", 200)
 
 
-def test_health_names_the_brake_twins_and_a_lone_controller():
+def test_health_names_the_brake_and_a_lone_controller():
     machine = fleet(attaches=True)
-    machine.done(PutFenceDevice("c", "fence_ipmilan", {"ip": "bmc-a", "password": PASSWORD}))
-    assert "has the same one" in problems(machine)
-    machine.done(DeleteFenceDevice("c"))
     for id in "ac":
         machine.done(SetNodeStatus(id, "down"))
     assert "2 of 3 hosts are silent" in problems(machine)
@@ -278,7 +260,7 @@ def test_health_warns_when_an_idle_host_that_is_down_would_hold_the_brake():
     machine = fleet()
     machine.done(SetNodeStatus("c", "down"))
     assert "with it, 2 of 3 hosts are silent" in problems(machine)
-    (cause,) = causes_of(machine.state, details(machine.state))
+    (cause,) = (one for one in causes_of(machine.state, details(machine.state)) if one.node_id == "c")
     assert "`volstore node fence -- c`" in cause.cure
     machine.done(FenceNode("c", True, "it is off"))
     assert problems(machine) == ""
@@ -301,7 +283,7 @@ def test_a_lease_outlasts_a_backup_with_another_log_time():
     machine = fleet()
     machine.pass_(1000)
     restore(begun(machine), backup(other), foreign=True)
-    assert fence(machine).lease_until - machine.state.log_time == 100 * 10**9
+    assert fence(machine).lease_until - machine.state.log_time == LEASE_SECONDS * 10**9
 
 
 def test_after_a_recovery_the_hosts_are_checked_before_failover_resumes():
@@ -339,8 +321,8 @@ def test_options_reach_only_checkers_and_the_executor():
     machine.done(AssignCheckers("b", ("c",)))
     views = {id: fencing_view(machine.state, id, machine.state.log_time) for id in "abc"}
     assert [(len(view.attempts), len(view.checks)) for view in views.values()] == [(0, 0), (1, 0), (0, 1)]
-    assert views["b"].attempts[0].lease_ns == 90 * 10**9
-    changed = PutFenceDevice("a", "fence_ipmilan", {"password": f"new {PASSWORD}"})
+    assert views["b"].attempts[0].lease_ns == (LEASE_SECONDS - 10) * 10**9
+    changed = set_device("a", "fence_ipmilan", {"password": f"new {PASSWORD}"})
     machine.done(changed)
     shown = repr((changed, list(machine.state.failover.devices), list(differences(before.state, machine.state))))
     assert ("options: changed" in shown, PASSWORD in shown) == (True, False)

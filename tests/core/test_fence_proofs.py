@@ -4,7 +4,6 @@ import pytest
 
 from tests.core.attachments.helpers import report
 from tests.core.failover import KEY, answer, begin, begun, fence, fleet, holder
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover import devices, fencing
 from volstore.core.failover.device_commands import DistrustDevice, SetFenceDevice
 from volstore.core.failover.rows import Switch
@@ -12,7 +11,6 @@ from volstore.core.group_locks import granting
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.nodes.removal import RemoveNode
 from volstore.core.standbys.commands import JoinQueue
-from volstore.core.store.levels import LEVEL
 
 
 def set_device(machine, ip, group=0, program="fence_ipmilan", **limits):
@@ -22,7 +20,6 @@ def set_device(machine, ip, group=0, program="fence_ipmilan", **limits):
 
 def with_device():
     machine = fleet()
-    machine.done(AdoptLevel(LEVEL))
     return machine, set_device(machine, "first")
 
 

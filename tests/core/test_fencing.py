@@ -6,13 +6,12 @@ from msgspec.structs import replace
 from tests.core.acl.access import put_policy
 from tests.core.attachments.helpers import managed, report
 from tests.core.failover import KEY, answer, backup, begin, begun, fence, fleet, holder, restore
-from tests.core.machine import volume
+from tests.core.machine import set_device, volume
 from volstore.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.commands import NoteRecovery
 from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import WRITE
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover import brakes, devices, fencing
 from volstore.core.failover.commands import (
     AssignCheckers,
@@ -28,20 +27,16 @@ from volstore.core.failover.device_commands import SetFenceDevice
 from volstore.core.failover.host_commands import AwaitBoot, ReportAgent, RequestPowerOff
 from volstore.core.failover.rows import BROKEN, DUE, SHUT_DOWN, STOPPED, Switch, grouped
 from volstore.core.failover.rules import can_execute, too_many_silent
-from volstore.core.legacy.commands import PutFenceDevice, RestoreBackupV2
 from volstore.core.nodes.commands import SetNodeStatus
-from volstore.core.store.levels import LEVEL
 from volstore.protocol.fence_devices import OFF_SECONDS, STATUS_SECONDS
 
 DOWN, BACK = SetNodeStatus("a", "down"), SetNodeStatus("a", "ready")
-TWIN = PutFenceDevice("c", "fence_ipmilan", {"ip": "bmc-a"})
 SECOND = 10**9
 
 
 @pytest.fixture
 def machine():
     machine = fleet()
-    machine.done(AdoptLevel(LEVEL))
     machine.pass_(1)
     return machine
 
@@ -60,7 +55,6 @@ def reviewed(machine):
         (SetFailover(*KEY, "manual"), "no standby waits"),
         (SetNodeStatus("b", "down"), "no standby waits"),
         (DeleteFenceDevice("a"), "no fence device"),
-        (TWIN, "isn't used"),
         (ReportAgent("a", STOPPED), "may still run"),
         (ReportAgent("a", BROKEN), "may still run"),
         (PauseFailover(True), "is paused"),
@@ -114,7 +108,7 @@ def test_only_off_frees_a_volume(machine, result):
 
 @pytest.mark.parametrize(
     "changes",
-    [[BACK], [BACK, DOWN], [TWIN], [PutFenceDevice("a", "fence_redfish")], [DeleteFenceDevice("a")], [NoteRecovery()]],
+    [[BACK], [BACK, DOWN], [set_device("a", "fence_redfish")], [DeleteFenceDevice("a")], [NoteRecovery()]],
 )
 def test_an_off_does_not_count_after_a_change(machine, changes):
     begun(machine)
@@ -179,7 +173,7 @@ def test_the_off_of_one_device_says_nothing_about_its_successor(machine):
     machine.done(BACK)
     answer(machine)
     assert fencing.has_cut(machine.state, "a")
-    machine.done(PutFenceDevice("a", "fence_redfish"))
+    machine.done(set_device("a", "fence_redfish"))
     assert not fencing.has_cut(machine.state, "a")
 
 
@@ -327,7 +321,7 @@ def test_a_recovery_doubts_a_fence_and_a_restore_does_not(loss):
     if loss == "recovery":
         machine.done(NoteRecovery())
     else:
-        restore(machine, backup(machine), RestoreBackupV2)
+        restore(machine, backup(machine))
     (row,), host = machine.state.attachments.on_node("a"), machine.state.attachments.host("a")
     assert row.fenced == host.fenced == bool(host.revoked) == (loss == "restore")
 
@@ -391,18 +385,8 @@ def test_an_executor_hears_at_once_that_its_attempt_is_called_off(machine, chang
 @pytest.mark.parametrize("mode", ["multi-node-single-writer", "multi-node-multi-writer"])
 def test_a_fenced_host_counts_as_a_writer_until_its_disk_is_detached(mode):
     machine = fleet(attaches=True, claimed=False)
-    machine.done(AdoptLevel(LEVEL))
     machine.register(volume("w", access_mode=mode))
     machine.done(SetFailover("default", "w", "automatic"))
     machine.done(ClaimVolume("default", "w", "a", WRITE))
     machine.done(FenceNode("a", True, force=True))
     assert "one node at a time" in machine.do(ClaimVolume("default", "w", "b", WRITE)).text
-
-
-def test_a_device_without_trust_proves_nothing_before_level_10_either():
-    machine = fleet()
-    machine.done(AdoptLevel(9))
-    table = begun(machine).state.failover
-    table.put_device(replace(table.devices.get("a"), untrusted=True))
-    answer(machine)
-    assert holder(machine) == "a"

@@ -3,12 +3,12 @@
 import pytest
 
 from tests.core.standbys import KEY, health, leave, running, takes, tell, with_inventories
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover.commands import SetFailover
 from volstore.core.standbys.commands import LeaveQueue, MoveVolume
 from volstore.core.standbys.inventories import ReportFindings, ReportRemarks
 from volstore.core.standbys.owner import AcceptServiceData, SetServiceState
 from volstore.core.standbys.rows import Findings, Inventory, Remarks
+from volstore.core.store.levels import LEVEL
 from volstore.protocol import service_events as events
 
 MISPLACED = Findings(misplaced="beside", would_delete=True)
@@ -131,10 +131,11 @@ def test_a_container_without_its_restart_policy_is_a_notice_for_a_week():
     assert health(machine, 8 * 86400) == {}
 
 
-@pytest.mark.parametrize(("level", "works", "is_untried"), [(14, True, False), (14, False, True), (13, False, False)])
+@pytest.mark.parametrize(
+    ("level", "works", "is_untried"), [(LEVEL, True, False), (LEVEL, False, True), (13, False, False)]
+)
 def test_a_failed_start_ends_that_a_host_has_served(level, works, is_untried):
-    machine = running(queued="ab")
-    machine.done(AdoptLevel(level))
+    machine = running(queued="ab", level=level)
     for node, other, serves in (("a", "b", True), ("b", "a", True), ("a", "b", works)):
         as_0_6_0(machine, node, command="1", has_served=serves)
         as_0_6_0(machine, node, command="1")

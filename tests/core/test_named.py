@@ -9,14 +9,14 @@ from volstore.core.answers import RememberAnswer
 from volstore.core.attachments.commands import ReportAttachments
 from volstore.core.attachments.rows import VolumeState
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
-from volstore.core.claims.commands import ClaimKey, DetachVolume, SweepClaims, SweepClaimsOfGoneAllocations
+from volstore.core.claims.commands import ClaimKey, ClaimVolume, DetachVolume, SweepClaims, SweepClaimsOfGoneAllocations
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
 from volstore.core.commands import named_in
 from volstore.core.history.commands import BoundHistory
-from volstore.core.legacy.commands import ClaimVolumeV3, RegisterVolumesV2
 from volstore.core.notify.commands import SetReceivers
 from volstore.core.schedules.commands import RunSchedules
 from volstore.core.volume_backups.commands import RunBackups
+from volstore.core.volumes.commands import RegisterVolumes
 
 OF_THE_CLUSTER = {
     RunBackups,
@@ -42,8 +42,8 @@ def test_each_current_command_names_what_it_changes() -> None:
 
 def test_rows_are_named_with_their_namespaces_and_claims_with_their_allocation() -> None:
     rows = (volume("a"), volume("b", namespace="prod"))
-    assert list(named_in(RegisterVolumesV2(rows))) == ["default/a", "prod/b"]
-    assert list(named_in(ClaimVolumeV3("prod", "a", "alloc", 1))) == ["prod/a", "prod/alloc"]
+    assert list(named_in(RegisterVolumes(rows))) == ["default/a", "prod/b"]
+    assert list(named_in(ClaimVolume("prod", "a", "alloc", 1))) == ["prod/a", "prod/alloc"]
     assert list(named_in(NoteLeader("s1", 3, ("s1", "s2")))) == ["s1"]
     assert list(named_in(AdvanceTime(0, 1))) == []
 

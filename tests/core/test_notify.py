@@ -48,7 +48,6 @@ def test_a_second_cluster_uses_the_urls_only_when_asked_to(url, used):
     second = Machine()
     restore(second, backup_of(set_up()))
     assert second.state.notifications.in_use == Receivers()
-    assert second.state.level == 12
     second.done(SetReceivers(url))
     assert second.state.notifications.in_use == Receivers(*used)
     assert not second.state.notifications.told.get(WEBHOOK).problems

@@ -4,26 +4,19 @@ import pytest
 
 from tests.core.attachments.helpers import report
 from tests.core.attachments.sharing import restored
-from tests.core.backups.helpers import backup_of
+from tests.core.backups.helpers import backup_of, restore
 from tests.core.machine import volume
-from tests.core.standbys import KEY, MANY, claim, fleet, join, states, takes
+from tests.core.standbys import KEY, MANY, claim, fleet, join, leave, states, takes
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.backups.restored import waits
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import READ, WRITE
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.standbys.commands import LeaveQueue
 from volstore.core.standbys.one_writer import may_still_write, served_by
 
 
-def adopted(mode=MANY, queued="ab"):
-    machine = fleet(mode, queued=queued)
-    machine.done(AdoptLevel(10))
-    return machine
-
-
 def test_a_second_host_may_read_but_not_write_until_the_queue_ends():
-    machine = adopted()
+    machine = fleet(MANY, queued="ab")
     takes(machine, "a")
     for id in "bd":
         assert "takes writers on one node at a time, and node a has it" in machine.do(claim(id)).text
@@ -35,14 +28,14 @@ def test_a_second_host_may_read_but_not_write_until_the_queue_ends():
 
 
 def test_another_name_of_the_disk_is_no_way_around():
-    machine = adopted()
+    machine = fleet(MANY, queued="ab")
     machine.register(volume("alias", access_mode=MANY, external_id="ext-v"))
     takes(machine, "a")
     assert machine.do(ClaimVolume("default", "alias", "d", WRITE)).status == 409
 
 
 def test_writers_from_before_the_queue_stay_and_the_service_waits_for_them():
-    machine = adopted(queued="")
+    machine = fleet(MANY, queued="")
     takes(machine, "c")
     takes(machine, "d")
     machine.done(join("a"))
@@ -53,7 +46,7 @@ def test_writers_from_before_the_queue_stay_and_the_service_waits_for_them():
 
 @pytest.mark.parametrize("mode", ["single-node-writer", "multi-node-single-writer", MANY])
 def test_the_next_waits_until_the_old_host_has_unstaged(mode):
-    machine = adopted(mode)
+    machine = fleet(mode, queued="ab")
     takes(machine, "a")
     machine.done(ReleaseClaim(*KEY, "a", 3))
     report(machine, "a", staged=True)
@@ -63,53 +56,8 @@ def test_the_next_waits_until_the_old_host_has_unstaged(mode):
     machine.done(claim("b"))
 
 
-@pytest.mark.parametrize("mode", ["single-node-writer", MANY])
-def test_a_restore_from_before_a_move_starts_nothing_on_the_old_host(mode):
-    machine = adopted(mode)
-    takes(machine, "a")
-    backup = backup_of(machine)
-    machine.done(ReleaseClaim(*KEY, "a", 3))
-    report(machine, "a")
-    takes(machine, "b")
-    restored(machine, backup)
-    assert "node b has it" in waits(machine.state, machine.state.attachments.get(("p", "ext-v", "a")))
-
-
-def test_a_restore_from_before_the_queue_lets_no_standby_in_beside_the_holder():
-    machine = adopted(queued="")
-    backup = backup_of(machine)
-    machine.done(join("a"))
-    takes(machine, "a")
-    restored(machine, backup)
-    machine.done(join("b"))
-    assert "node a has it, though the registry doesn't list that" in machine.do(claim("b")).text
-
-
-@pytest.mark.parametrize("side_by_side", [False, True])
-def test_a_plain_mount_from_before_the_queue_does_not_come_back_beside_the_service(side_by_side):
-    machine = adopted(queued="")
-    takes(machine, "c")
-    if side_by_side:
-        takes(machine, "a")
-    backup = backup_of(machine)
-    machine.done(ReleaseClaim(*KEY, "c", 3))
-    report(machine, "c")
-    machine.done(join("a"))
-    takes(machine, "a")
-    for _ in range(2):
-        restored(machine, backup)
-        machine = machine.restored()
-        report(machine, "c")
-        assert "node a has it" in waits(machine.state, machine.state.attachments.get(("p", "ext-v", "c")))
-    if side_by_side:
-        assert waits(machine.state, machine.state.attachments.get(("p", "ext-v", "a"))) == ""
-        machine.done(ReleaseClaim(*KEY, "a", 3))
-    report(machine, "a")
-    assert waits(machine.state, machine.state.attachments.get(("p", "ext-v", "c"))) == ""
-
-
 def test_plain_mounts_without_a_queue_come_back_side_by_side():
-    machine = adopted(queued="")
+    machine = fleet(MANY, queued="")
     takes(machine, "c")
     backup = backup_of(machine)
     takes(machine, "a")
@@ -118,7 +66,7 @@ def test_plain_mounts_without_a_queue_come_back_side_by_side():
 
 
 def test_a_reader_at_the_time_of_a_restore_does_not_count_as_the_services_host():
-    machine = adopted()
+    machine = fleet(MANY, queued="ab")
     takes(machine, "a")
     machine.done(claim("c", READ))
     assert [served_by(machine.state, id) for id in "ac"] == [(("p", "ext-v"),), ()]
@@ -132,14 +80,14 @@ def test_a_fenced_writer_counts_until_the_disk_is_detached_from_its_host():
     assert "takes writers on one node at a time, and node a" in machine.do(claim("b")).text
 
 
-def test_a_restore_that_loses_the_queue_keeps_just_the_services_disk_guarded():
-    machine = adopted(queued="")
-    machine.register(volume("shared", access_mode=MANY, external_id="ext-shared"))
-    backup = backup_of(machine)
-    machine.done(join("a"))
+@pytest.mark.parametrize("queued", ["", "ab"], ids=["before the queue", "before a move"])
+def test_a_restore_lets_no_writer_in_beside_the_holder(queued):
+    machine = fleet(MANY, queued=queued)
     takes(machine, "a")
-    machine.done(ClaimVolume("default", "shared", "a", WRITE))
-    restored(machine, backup)
-    assert not machine.state.standbys.rows
-    assert "node a has it, though the registry doesn't list that" in machine.do(claim("b")).text
-    assert machine.do(ClaimVolume("default", "shared", "b", WRITE)).status == 200
+    backup = backup_of(machine)
+    leave(machine, "a")
+    machine.done(join("b"))
+    takes(machine, "b")
+    restore(machine, backup)
+    assert list(machine.volume("v").write_claims) == ["b"]
+    assert "node b has it" in machine.do(claim("a")).text

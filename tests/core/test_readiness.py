@@ -5,17 +5,14 @@ from msgspec.structs import replace
 
 from tests.core import failover
 from tests.core.attachments.helpers import report
-from tests.core.machine import volume
+from tests.core.machine import set_device, volume
 from tests.core.standbys import KEY, MANY, claim, fleet, join, leave, service, states, takes, with_inventories
 from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.claims.rows import READ
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover import devices
 from volstore.core.failover.rows import DeviceCheck, grouped
-from volstore.core.legacy.commands import PutFenceDevice
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.standbys import queue
-from volstore.core.store.levels import LEVEL
 from volstore.core.volumes.rows import Topology
 
 
@@ -83,8 +80,7 @@ def test_a_check_that_found_the_host_off_counts_only_until_its_node_changes():
 def test_a_restore_does_not_bring_back_a_fence_device_that_was_corrected_since():
     machine = failover.fleet()
     backup = failover.backup(machine)
-    machine.done(PutFenceDevice("a", "fence_ipmilan", {"ip": "corrected"}))
-    machine.done(AdoptLevel(LEVEL))
+    machine.done(set_device("a", "fence_ipmilan", {"ip": "corrected"}))
     failover.restore(machine, backup)
     assert machine.state.failover.devices.get("a").switches[0].options == {"ip": "corrected"}
 
@@ -92,7 +88,6 @@ def test_a_restore_does_not_bring_back_a_fence_device_that_was_corrected_since()
 @pytest.mark.parametrize("doubt", [{"untrusted": True}, {"wrong": "it switches another host"}])
 def test_an_off_proves_nothing_if_the_device_was_found_wrong_during_the_attempt(doubt):
     machine = failover.begun()
-    machine.done(AdoptLevel(LEVEL))
     machine.state.failover.put_device(replace(grouped(machine.state.failover.devices.get("a")), **doubt))
     failover.answer(machine)
     assert failover.holder(machine) == "a"

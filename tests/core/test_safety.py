@@ -4,14 +4,13 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core import failover
-from tests.core.machine import volume
+from tests.core.machine import set_device, volume
 from tests.core.replicas.cluster import held, sees
 from tests.core.replicas.troubles import connected
 from tests.core.standbys import KEY
 from tests.core.volume_backups.saving_fleet import SavingFleet
 from volstore.core.facts.commands import SetFacts
 from volstore.core.failover.commands import PauseFailover, SetFailover
-from volstore.core.legacy.commands import PutFenceDevice
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.safety import has_recent_backup, has_two_copies, why_no_failover
 from volstore.core.standbys.commands import JoinQueue
@@ -74,7 +73,7 @@ def test_one_volume_without_copies_makes_a_replicated_service_need_a_fence():
     machine = served(connected(held()))
     machine.register(volume("w", external_id="w"))
     machine.done(SetFailover("default", "w", "automatic"))
-    machine.done(PutFenceDevice("b", "fence_ipmilan", {"ip": "b"}))
+    machine.done(set_device("b", "fence_ipmilan", {"ip": "b"}))
     machine.state.standbys.put_service(replace(machine.state.standbys.service(KEY), others=("w",)))
     assert why_no_failover(machine.state, KEY).startswith("its host wouldn't be fenced")
 

@@ -24,7 +24,6 @@ from volstore.api.events.summaries import change_words
 from volstore.api.services import service_view
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover import demand
 from volstore.core.failover.commands import SetFailover
 from volstore.core.kept.bin import delete_volume
@@ -35,7 +34,6 @@ from volstore.core.safety import why_no_failover
 from volstore.core.standbys.commands import JoinQueueAsJob, JoinQueueWithOthers, LeaveQueue, MoveVolume
 from volstore.core.standbys.owner import ForgetServiceVolume, SetServiceState
 from volstore.core.standbys.problems import without_failover
-from volstore.core.store.levels import LEVEL
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.protocol import service_events as events
 from volstore.protocol.volume_users import HOLD_SUFFIX
@@ -185,7 +183,6 @@ def unit(node, volumes):
 
 def with_volumes(volumes):
     machine = fleet(queued="")
-    machine.done(AdoptLevel(LEVEL))
     machine.register(*(volume(id, external_id=f"disk-{id}") for id in "wx"))
     machine.done(unit("a", volumes))
     return machine

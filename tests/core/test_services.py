@@ -88,7 +88,7 @@ def test_failures_count_across_hosts_and_slow_the_service_down_but_never_fence()
 
 @pytest.mark.parametrize(("automatic", "failures"), [(True, 1), (False, 0)])
 def test_an_end_with_success_is_a_failure_only_of_a_service_that_must_run(automatic, failures):
-    machine = running(automatic=automatic)
+    machine = running(automatic=automatic, queued="a")
     tell(machine, "a", events.ENDED)
     assert service(machine).failures == failures
 
@@ -166,19 +166,20 @@ def test_nobody_is_called_until_all_volumes_are_free_and_then_all_are_kept_for_i
 
 
 @pytest.mark.parametrize(
-    ("command", "status"),
+    ("command", "status", "afterwards"),
     [
-        (join("b"), 409),
-        (both("b", "w", ("v",)), 409),
-        (both("b", "w", ()), 409),
-        (both("b", others=("w", "w")), 400),
-        (both("b", others=("v",)), 400),
-        (both("b", others=("x",)), 404),
+        (join("b"), 409, 409),
+        (both("b", "w", ("v",)), 409, 200),
+        (both("b", "w", ()), 409, 409),
+        (both("b", others=("w", "w")), 400, 400),
+        (both("b", others=("v",)), 400, 400),
+        (both("b", others=("x",)), 404, 404),
     ],
 )
-def test_each_volume_belongs_to_one_queue(command, status):
+def test_each_volume_belongs_to_one_queue(command, status, afterwards):
+    """A service keeps its volumes even when its queue is empty, so no run may leave one of them out."""
     machine = with_two_volumes()
     machine.done(both("a"))
     assert machine.do(command).status == status
     machine.done(LeaveQueue(*KEY, "a", "run"))
-    assert (machine.do(command).status == status) == (status != 409)
+    assert machine.do(command).status == afterwards

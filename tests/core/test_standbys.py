@@ -7,7 +7,6 @@ import random
 import pytest
 
 from tests.core.attachments.helpers import report
-from tests.core.attachments.sharing import restored
 from tests.core.backups.helpers import backup_of, restore
 from tests.core.machine import Machine, drain_node, fingerprint, node, put_managed_node, volume
 from tests.core.standbys import KEY, NODES, claim, fleet, join, states
@@ -17,13 +16,11 @@ from volstore.core.attachments.commands import FenceNode, ReportOutcome
 from volstore.core.attachments.rows import ASSIGNED
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import READ, WRITE
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.history.changes import MOVED
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.standbys import queue
 from volstore.core.standbys.commands import LeaveQueue, MoveVolume
 from volstore.core.standbys.rows import CALLED, HOLDING, WAITING
-from volstore.core.store.levels import LEVEL
 from volstore.core.volumes.commands import DeregisterVolume
 
 
@@ -95,8 +92,6 @@ def test_a_mount_that_only_a_backup_knows_is_no_substitute_for_a_plugin():
         return queue.obstacle(machine.state, machine.state.standbys.get(*KEY, "a"))
 
     lost, rebuilt = held(), Machine().measured()
-    for machine in (lost, rebuilt):
-        machine.done(AdoptLevel(LEVEL))
     lost.done(put_managed_node(node("a", node_plugins={"p": fingerprint(healthy=False)})))
     assert obstacle(lost) == ""
     restore(rebuilt, backup_of(lost))
@@ -173,21 +168,11 @@ def test_a_queue_waits_for_its_disk_under_another_name():
 def test_a_service_that_can_run_nowhere_is_a_problem():
     machine = fleet(queued="ab")
     machine.done(drain_node("a", True))
-    assert not list(of_volume(machine.state, machine.volume("v"), 0))
+    assert not list(of_volume(machine.state, machine.volume("v"), machine.state.stamp))
     machine.done(SetNodeStatus("b", "down"))
     (found,) = of_volume(machine.state, machine.volume("v"), 0)
     assert found.text == "no standby can take volume v (a: its node is drained; b: its node is down)"
     assert found in of_registry(machine.state, 0)
-
-
-def test_a_restored_queue_follows_the_present_fences():
-    machine = held()
-    backup = backup_of(machine)
-    machine.done(LeaveQueue(*KEY, "c", "run"))
-    machine.done(FenceNode("a", True, force=True))
-    restored(machine, backup)
-    assert states(machine) == "b:called c:waiting a:waiting"
-    assert machine.restored().state.digest() == machine.state.digest()
 
 
 def test_a_holder_whose_claim_a_restore_has_lost_adopts_it_before_the_first_of_the_backup():

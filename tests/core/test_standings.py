@@ -6,7 +6,6 @@ from tests.core.machine import volume
 from tests.core.standbys import KEY, SECOND, claim, leave, problems, running, service, states, tell
 from tests.problems import of_registry
 from volstore.core.attachments.commands import FenceNode
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.standbys.commands import JoinQueue, LeaveQueue, MoveVolume
 from volstore.core.standbys.rows import Standing
@@ -92,7 +91,6 @@ def test_time_alone_does_not_end_the_count_of_a_service_that_never_works():
 
 def test_an_exit_with_0_is_a_failure_while_another_host_waits_to_start_the_command_again():
     machine = running(automatic=False, queued="ab")
-    machine.done(AdoptLevel(11))
     for node in "aba":
         tell(machine, node, events.ENDED, "its command exited with 0")
     assert "exited with 0" in problems(machine)["service-failing"]

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from tests.core.attachments.helpers import end, fleet, managed, report, take
 from tests.core.machine import allocation
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
+from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import WRITE
-from volstore.core.legacy.commands import ClaimVolumeV3
 from volstore.core.wording import for_people
 
 
@@ -21,7 +21,7 @@ def shown(machine, command):
 
 
 def claim(allocation_id, volume_id="v"):
-    return ClaimVolumeV3("default", volume_id, allocation_id, WRITE)
+    return ClaimVolume("default", volume_id, allocation_id, WRITE)
 
 
 def holding(id="n9", *, attaches=False):

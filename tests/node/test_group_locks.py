@@ -21,10 +21,9 @@ from tests.core.failover import backup, restore
 from tests.core.machine import Machine
 from volstore.api.group_locks import ticket_views
 from volstore.core.attachments.commands import FenceNode
-from volstore.core.backups.commands import ConfirmNodes, NoteRecovery, RestoreBackup
+from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.core.group_locks import granting
 from volstore.core.group_locks.commands import DrawTicket, ReturnTicket
-from volstore.core.legacy.commands import RestoreBackupV2
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.node import group_locks
 from volstore.node.frontends.claiming import RequestFailed
@@ -197,7 +196,7 @@ class World:
                 machine.do(self.late.pop(self.draw.randrange(len(self.late))))
             case "back":
                 now = backup(machine)
-                restore(machine, self.older, (RestoreBackup, RestoreBackupV2)[machine.state.index % 2])
+                restore(machine, self.older)
                 self.older = now
             case "loss":
                 self.lose_end_of_log()

@@ -11,7 +11,7 @@ from tests.core.machine import SECOND, Machine, machine_with_plugin, volume
 from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
-from volstore.core.legacy.commands import RegisterVolumesV2
+from volstore.core.volumes.commands import RegisterVolumes
 from volstore.server.point_in_time import _Reached, _Until
 
 
@@ -19,7 +19,7 @@ def elsewhere() -> Machine:
     """Another cluster, with higher indexes."""
     machine = machine_with_plugin()
     for _ in range(20):
-        machine.done(RegisterVolumesV2((volume("theirs"),)))
+        machine.done(RegisterVolumes((volume("theirs"),)))
     return machine
 
 
@@ -59,6 +59,6 @@ def test_a_wrong_date_that_ends_the_replay_is_told(dates: tuple[int, ...], doubt
     past = _Until(None, 500 * SECOND, now=1000 * SECOND)
     with suppress(_Reached):
         for date in dates:
-            past.apply(encode(Stamped(date * SECOND, RegisterVolumesV2((volume("v"),)))))
+            past.apply(encode(Stamped(date * SECOND, RegisterVolumes((volume("v"),)))))
     assert (past.fsm.state.index, past.time) == (3, 20 * SECOND)
     assert (doubt in past.doubt) if doubt else not past.doubt

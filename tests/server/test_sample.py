@@ -6,14 +6,14 @@ import json
 import shlex
 import uuid
 
+from tests.core.machine import fsm_at
 from volstore.core.codec import Stamped, encode
-from volstore.core.fsm import Fsm
 from volstore.core.store.outcomes import decode_outcome
 from volstore.server.sample import NODE_PREFIX, PLUGIN_ID, sample_nodes, try_next
 
 
 def test_the_sample_nodes_make_the_plugin_of_the_api_document() -> None:
-    fsm = Fsm()
+    fsm = fsm_at()
     for command in sample_nodes():
         assert decode_outcome(fsm.apply(encode(Stamped(1, command)))).status == 200
 

@@ -14,13 +14,14 @@ from typing import TYPE_CHECKING
 
 from cluster.api import LogError, NoLeader
 from cluster.log import ReplicatedLog
+from tests.core.machine import grant_token
 from tests.simulation.duties import NODE_GC_THRESHOLD
 from tests.simulation.server import Lost
+from volstore.core.acl.commands import PutAclToken
 from volstore.core.claims.holders import running_on
 from volstore.core.codec import Stamped, decode
 from volstore.core.commands import Command
-from volstore.core.legacy.commands import PutAclTokenV1, PutNode
-from volstore.core.nodes.commands import DeleteNode, SetNodeStatus, SweepNode
+from volstore.core.nodes.commands import DeleteNode, ReportNode, SetNodeStatus, SweepNode
 from volstore.core.store import logtime, outcomes
 from volstore.core.store.errors import ApiError
 from volstore.core.store.outcomes import Outcome, decode_outcome
@@ -88,7 +89,7 @@ class Clocks:
             return None
         self._seen.add(command)
         stamped, state = decode(command), server.machine.fsm.state
-        if isinstance(stamped.command, PutAclTokenV1) and not state.timers.measured:
+        if isinstance(stamped.command, PutAclToken) and not state.timers.measured:
             self._unmeasured.add(stamped.command.secret_hash)
         before = {id: node.status for id in self._ids(stamped.command) if (node := state.node(id)) is not None}
         running = running_on(state, stamped.command.id) if isinstance(stamped.command, SweepNode) else None
@@ -112,7 +113,7 @@ class Clocks:
 
     @staticmethod
     def _ids(command: Command) -> tuple[str, ...]:
-        if isinstance(command, PutNode):
+        if isinstance(command, ReportNode):
             return (command.node.id,)
         return (command.id,) if isinstance(command, SetNodeStatus | DeleteNode | SweepNode) else ()
 
@@ -146,7 +147,7 @@ class Clocks:
 
     async def make(self, server: Server, name: str) -> _Made | None:
         began, secret_hash = self._world.scheduler.now, name.encode()
-        command = PutAclTokenV1(name, secret_hash, name, "management", ttl=round(_TTL * 1e9))
+        command = grant_token(name, secret_hash, name, "management", ttl=round(_TTL * 1e9))
 
         async def work(log: ReplicatedLog) -> Outcome | None:
             assert server.duties is not None

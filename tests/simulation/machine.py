@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from functools import partial
 from hashlib import blake2b
 from random import Random
 from typing import Protocol
@@ -12,31 +11,18 @@ import msgpack
 from msgspec.structs import replace
 
 from cluster.api import Captured, StateMachine
-from tests.core.machine import allocation, controller, fingerprint, node, volume
+from tests.core.machine import allocation, claim_volume, controller, fingerprint, node, put_node, put_volumes, volume
 from volstore.api.events.buffer import EventBuffer
 from volstore.api.volumes.watch import VolumeWatch
 from volstore.core import commands
 from volstore.core.attachments.commands import FenceNode, ReportAttachments, ReportOutcome
 from volstore.core.attachments.rows import DETACH, Condition, TargetState, VolumeState
-from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
+from volstore.core.claims.allocation_commands import PutAllocations, PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume, DetachVolume, ReleaseClaim
 from volstore.core.codec import Stamped, encode
-from volstore.core.legacy.commands import (
-    ClaimVolumeV1,
-    ClaimVolumeV3,
-    DrainNode,
-    FenceNodeV1,
-    FenceNodeV2,
-    PutAllocationsV1,
-    PutManagedNode,
-    PutNode,
-    RegisterVolumesV1,
-    ReportAttachmentsV1,
-    ReportOutcomeV1,
-    ReportOutcomeV4,
-)
 from volstore.core.nodes.commands import DeleteNode, ReportNode, SetNodeStatus, UpdateDrain
 from volstore.core.nodes.rows import Drain, reported
+from volstore.core.store.levels import LEVEL
 from volstore.core.store.outcomes import Idempotency, decode_outcome
 from volstore.core.usage.commands import ReportConditions
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
@@ -188,32 +174,25 @@ def _of_a_fleet(draw: Random, number: int) -> tuple[commands.Command, ...]:
     host, id = f"host-{draw.randrange(3)}", f"mount-{draw.randrange(4)}"
     there = (VolumeState("q", "ext-managed", draw.random() < 0.5, (TargetState(id, "published"),)),)
     told = node(host, node_plugins={"q": fingerprint()}, controller_plugins={"q": controller()} if number % 2 else {})
-    new = number % 3 > 0
-    report = ReportAttachments if new else ReportAttachmentsV1
-    outcome = (ReportOutcomeV1, ReportOutcomeV4, ReportOutcome)[number % 3]
     return (
-        ReportNode(reported(told), True, number % 5 > 0) if new else PutManagedNode(told),
-        RegisterVolumesV1("default", (volume("managed", plugin_id="q", access_mode="single-node-writer"),)),
-        PutAllocationsV1((allocation(id, node_id=host, client_status=draw.choice(_STATUSES)),)),
-        ClaimVolumeV3("default", "managed", id, draw.choice((0, 1)), "", "/srv/x"),
-        (partial(ClaimVolume, share=True, resume=True) if new else ClaimVolumeV3)("default", "managed", id, 1),
+        ReportNode(reported(told), True, number % 5 > 0),
+        put_volumes("default", (volume("managed", plugin_id="q", access_mode="single-node-writer"),)),
+        PutAllocations((allocation(id, node_id=host, client_status=draw.choice(_STATUSES)),)),
+        ClaimVolume("default", "managed", id, draw.choice((0, 1)), "", "/srv/x"),
+        ClaimVolume("default", "managed", id, 1, share=number % 3 > 0, resume=number % 3 > 0),
         ReleaseClaim("default", "managed", id, 3),
-        report(host, "boot", draw.randrange(2 * number + 1), there if draw.random() < 0.3 else ()),
-        outcome(f"op-{draw.randrange(2 * number + 1)}-0", 1, draw.choice(("OK", "INTERNAL"))),
+        ReportAttachments(host, "boot", draw.randrange(2 * number + 1), there if draw.random() < 0.3 else ()),
+        ReportOutcome(f"op-{draw.randrange(2 * number + 1)}-0", 1, draw.choice(("OK", "INTERNAL"))),
         ReportConditions(host, (Condition("q", "ext-managed", host, ("", "worn")[number % 2]),)),
-        (FenceNodeV1, FenceNodeV2, FenceNode)[number % 3](host, draw.random() < 0.3, "simulated", True),
-        (
-            UpdateDrain(host, Drain() if draw.random() < 0.2 else None, True)
-            if new
-            else DrainNode(host, draw.random() < 0.2)
-        ),
+        FenceNode(host, draw.random() < 0.3, "simulated", True),
+        UpdateDrain(host, Drain() if draw.random() < 0.2 else None, True),
     )
 
 
 def _registering(given: Volume, number: int) -> commands.Command:
     if number % 3:
         return RegisterVolumes((given,), if_exists=412 if number % 2 else 0)
-    return RegisterVolumesV1("default", (given,))
+    return put_volumes("default", (given,))
 
 
 class RegistryFlavour:
@@ -222,19 +201,21 @@ class RegistryFlavour:
     retries = True
 
     def machine(self, clock: LogClock) -> StateMachine:
-        return WatchedFsm(VolumeWatch(), clock, EventBuffer())
+        machine = WatchedFsm(VolumeWatch(), clock, EventBuffer())
+        machine.fsm.state.level = LEVEL
+        return machine
 
     def prepared(self, machine: StateMachine) -> bool:
         assert isinstance(machine, WatchedFsm)
         return machine.fsm.state.timers.measured
 
     def first(self, time: float) -> bytes | None:
-        return encode(Stamped(EPOCH + int(time * 1e9), PutNode(node("steady"))))
+        return encode(Stamped(EPOCH + int(time * 1e9), put_node(node("steady"))))
 
     def command(self, key: str, input: tuple[object, ...], tag: str, time: float) -> bytes:
         command: commands.Command
         if input[0] == "write":
-            command = RegisterVolumesV1("default", (volume(key, name=str(input[1])),))
+            command = put_volumes("default", (volume(key, name=str(input[1])),))
         elif input[0] == "delete":
             command = DeregisterVolume("default", key)
         else:
@@ -247,18 +228,16 @@ class RegistryFlavour:
         name, job = f"node-{draw.randrange(6)}", f"job-{draw.randrange(3)}"
         shared = draw.choice(sorted(_SHARED))
         kinds: tuple[commands.Command, ...] = (
-            PutNode(node(name, node_plugins={"p": replace(fingerprint(), healthy=draw.random() < 0.7)})),
-            (PutAllocationsAnywhere if number % 2 else PutAllocationsV1)(
+            put_node(node(name, node_plugins={"p": replace(fingerprint(), healthy=draw.random() < 0.7)})),
+            (PutAllocationsAnywhere if number % 2 else PutAllocations)(
                 tuple(
                     replace(allocation(f"{job}-{k}"), job_id=job, node_id=name, client_status=draw.choice(_STATUSES))
                     for k in range(2)
                 )
             ),
             _registering(volume(shared, access_mode=_SHARED[shared]), number),
-            ClaimVolumeV1("default", shared, f"{job}-{draw.randrange(2)}", draw.choice((0, 1, 1, 2)), 0, ""),
-            (ClaimVolume if number % 2 else ClaimVolumeV3)(
-                "default", shared, f"{job}-{draw.randrange(2)}", draw.choice((0, 1, 1))
-            ),
+            claim_volume("default", shared, f"{job}-{draw.randrange(2)}", draw.choice((0, 1, 1, 2))),
+            ClaimVolume("default", shared, f"{job}-{draw.randrange(2)}", draw.choice((0, 1, 1))),
             ReleaseClaim("default", shared, f"{job}-{draw.randrange(2)}", draw.choice((1, 3))),
             DetachVolume("default", shared, name),
             SetNodeStatus(name, draw.choice(("ready", "down"))),

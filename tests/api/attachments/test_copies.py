@@ -9,9 +9,7 @@ from tests.core.acl.access import hashed
 from tests.core.replicas.cluster import GIB, creation, host
 from tests.http.guarded import MANAGEMENT, served, with_token
 from volstore.core.backups.commands import NoteRecovery
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.joining.storage_class import AddStorageClass
-from volstore.core.store.levels import LEVEL
 from volstore.protocol.replicas import IN_STEP, CopiesReport, CopyReport, Granted, Recall
 from volstore.protocol.work import Work
 
@@ -44,7 +42,6 @@ async def create(api, id):
 async def api():
     """Node a runs the calls, and may not mount in the volume's namespace."""
     async for api in served():
-        await done(api, AdoptLevel(LEVEL))
         for name, secret in SECRETS.items():
             namespace = "prod" if name == "a" else "default"
             rules = f'plugin {{ policy = "write" }}\nnamespace "{namespace}" {{ capabilities = ["csi-mount-volume"] }}'

@@ -13,8 +13,7 @@ from tests.http.conftest import Api
 from tests.http.guarded import MANAGEMENT, client, waiting, with_token
 from volstore.api.claims import endpoints as claims
 from volstore.core.attachments import tables
-from volstore.core.backups.commands import BeginRestore, RestorePiece
-from volstore.core.legacy.commands import RestoreBackupV1
+from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.core.state import State
 
 __all__ = ["fleet"]
@@ -111,7 +110,7 @@ async def test_after_a_restore_another_hosts_report_ends_the_wait(fleet: Api, mo
     for command in (
         BeginRestore("r", len(data), sha256(data).digest()),
         RestorePiece("r", 1, data),
-        RestoreBackupV1("r"),
+        RestoreBackup("r", foreign=True, hosts_checked=True),
     ):
         fleet.registry.apply(command)
     task = asyncio.create_task(put(fleet, path, CLAIM, MANAGEMENT))

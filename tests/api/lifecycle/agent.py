@@ -8,8 +8,7 @@ import contextlib
 from tests.core.lifecycle.driver import Driver, Refused
 from tests.core.volume_backups.restic import Restic
 from tests.http.guarded import MANAGEMENT, NODE_SECRET, make_token, with_token
-from volstore.core.cluster_commands import AdoptLevel, AdvanceTime
-from volstore.core.store.levels import LEVEL
+from volstore.core.cluster_commands import AdvanceTime
 from volstore.protocol import backup_jobs
 
 ABLE = dict.fromkeys(
@@ -112,7 +111,6 @@ class Agent:
     @contextlib.asynccontextmanager
     async def running(self):
         make_token(self.api, MANAGEMENT)
-        self.api.registry.apply(AdoptLevel(LEVEL))
         self.api.registry.apply(AdvanceTime(0, 0, 1))
         rules = 'plugin { policy = "write" }\nnamespace "default" { capabilities = ["csi-mount-volume"] }'
         name = f"node-{self.id}"

@@ -4,7 +4,6 @@ import pytest
 
 from tests.core.lifecycle.fleet import Fleet, wanted
 from volstore.api.nodes.endpoints import _volumes_only_on
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.nodes.commands import DeleteNode
 from volstore.core.volumes.commands import RegisterVolumes
 
@@ -22,7 +21,6 @@ def test_only_volumes_that_no_other_node_reaches_are_named(is_shared):
 
 def test_a_second_name_without_a_topology_does_not_silence_the_warning():
     fleet = Fleet(local=True)
-    fleet.done(AdoptLevel(12))
     fleet.done(RegisterVolumes((wanted("a", external_id=fleet.create().external_id),)))
     fleet.done(DeleteNode("n1"))
     assert _volumes_only_on(fleet.state, "n1") == ["default/v"]

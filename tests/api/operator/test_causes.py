@@ -11,7 +11,6 @@ from volstore.api.health.flapping import Flapping
 from volstore.api.operator.causes import causes_of
 from volstore.api.operator.health import SERVER, silent_server
 from volstore.core.attachments.problems import PLUGIN_UNHEALTHY
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.problem import Problem
 from volstore.core.wording import node_name
 
@@ -36,7 +35,6 @@ def test_the_advice_to_read_a_servers_log_names_that_server():
 
 
 async def test_a_dead_host_explains_the_problems_of_its_server_its_node_and_its_service(fleet):
-    fleet.registry.apply(AdoptLevel(10))
     await join(fleet, "n1", "n2")
     assert (await put(fleet, "/v1/node/n1/status", {"Status": "down"}, MANAGEMENT))[0] == 200
     state = fleet.registry.state

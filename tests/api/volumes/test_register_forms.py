@@ -10,7 +10,6 @@ import pytest
 
 from tests.http.conftest import SETTINGS, Api, serve, stub, volume
 from tests.http.guarded import MANAGEMENT, client, served, with_token
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.namespaces.commands import PutNamespace
 
 V = "/v1/volume/csi/v"
@@ -241,7 +240,6 @@ async def test_no_other_error_of_a_read_looks_like_a_404(guarded: Api):
 
 
 async def test_a_controller_that_attaches_nothing_shows_and_no_mount_needs_it(api: Api):
-    api.registry.apply(AdoptLevel(9))
     seen = {"Healthy": True, "RequiresControllerPlugin": True}
     node = {"CSINodePlugins": {"plugin-id1": seen}, "CSIControllerPlugins": {"plugin-id1": {**seen, "Healthy": False}}}
     assert (await api.do("PUT", "/v1/node/node-1", json=node))[0] == 200

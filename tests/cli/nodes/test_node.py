@@ -17,8 +17,7 @@ from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
 from volstore.core.claims.allocation_commands import PutAllocations
 from volstore.core.claims.rows import WRITE
-from volstore.core.legacy.commands import UpdateDrainV1
-from volstore.core.nodes.commands import ReportNode, SetNodeStatus
+from volstore.core.nodes.commands import ReportNode, SetNodeStatus, UpdateDrain
 from volstore.core.nodes.rows import reported
 
 __all__ = ["registry"]
@@ -117,7 +116,7 @@ async def test_a_drain_that_is_called_off_fails_its_monitor(claimed: InProcessRe
     assert (await cli("node", "drain", "-detach", "host")).code == 0
     waiting = asyncio.ensure_future(cli("node", "drain", "-monitor", "host"))
     await until(lambda: len(claimed.watch))
-    claimed.apply(UpdateDrainV1("host-node"))
+    claimed.apply(UpdateDrain("host-node"))
     done = await waiting
     assert (done.code, done.stderr) == (1, "The drain of node host-node was called off\n")
     for wrong in (("-monitor", "-disable"), ("-monitor", "-m", "x"), ("-meta", "x")):
@@ -138,5 +137,5 @@ async def test_a_drain_of_a_dead_node_names_the_fence(claimed: InProcessRegistry
     claimed.apply(SetNodeStatus("host-node", "down"))
     waiting = asyncio.ensure_future(cli("node", "drain", "host-node"))
     await until(lambda: len(claimed.watch))
-    claimed.apply(UpdateDrainV1("host-node"))
+    claimed.apply(UpdateDrain("host-node"))
     assert "if that host is off for good: volstore node fence -- host-node\n" in (await waiting).stderr

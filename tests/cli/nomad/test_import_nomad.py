@@ -18,8 +18,8 @@ from tests.process.agents import until
 from volstore.cli.nomad.copy import Copy, Nomad
 from volstore.client import Connection, HttpError, SyncClient
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
+from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import WRITE, Allocation
-from volstore.core.legacy.commands import ClaimVolumeV3
 from volstore.core.nodes.commands import DeleteNode, SetEligibility, SetNodeStatus
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.server.sample import node_id
@@ -60,7 +60,7 @@ async def both(
     await cli("namespace", "apply", "prod")
     assert (await cli("volume", "apply", "volumes.hcl")).code == 0
     source.apply(PutAllocationsAnywhere((running("a1"),)))
-    source.apply(ClaimVolumeV3("default", "used", "a1", WRITE))
+    source.apply(ClaimVolume("default", "used", "a1", WRITE))
     target, url = await registries()
     for node in list(target.state.nodes()):
         target.apply(DeleteNode(node.id))
@@ -123,7 +123,7 @@ async def test_a_follower_keeps_volstore_in_step(both: tuple[InProcessRegistry, 
         await until(lambda: getattr(target.state.node(node_id(4)), "ineligible", False), what="a node is ineligible")
 
         source.apply(PutAllocationsAnywhere((running("a1", "complete"), running("a2"))))
-        source.apply(ClaimVolumeV3("default", "used", "a2", WRITE))
+        source.apply(ClaimVolume("default", "used", "a2", WRITE))
         await until(lambda: claimants(target) == {"a2"}, what="another allocation has the volume")
         ended = target.state.allocation("a1")
         assert ended is not None
@@ -149,7 +149,7 @@ Both = tuple[InProcessRegistry, InProcessRegistry]
 async def test_an_allocation_with_two_volumes_is_copied(both: Both, cli: Cli) -> None:
     write("second.hcl", VOLUME.format(id="second", namespace="default"))
     await cli("volume", "apply", f"-address={os.environ['NOMAD_ADDR']}", "second.hcl")
-    both[0].apply(ClaimVolumeV3("default", "second", "a1", WRITE))
+    both[0].apply(ClaimVolume("default", "second", "a1", WRITE))
     assert (await cli("import", "nomad")).stdout == "Copied 18 node(s), 3 volume(s) and 2 claim(s)\n"
 
 

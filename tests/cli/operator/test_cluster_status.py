@@ -17,9 +17,7 @@ from tests.ui.replicating_hosts import CLASS, ReplicatingHost, create_replicated
 from volstore.cli.operator.cluster_status import show_cluster
 from volstore.cli.volumes import overview
 from volstore.client import Connection, HttpError, SyncClient
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.nodes.commands import SetNodeStatus
-from volstore.core.store.levels import LEVEL
 from volstore.protocol.replicas import TAKE_OVER
 from volstore.protocol.volume_users import CONTAINER, SERVICE, User
 from volstore.server.sample import PLUGIN_ID, node_id, sample_report
@@ -75,8 +73,7 @@ async def test_the_oldest_backup_is_the_last_one_of_the_volume_that_was_saved_lo
 @pytest.fixture
 async def url(registries, monkeypatch):
     """The address of a server whose health has the problems of volumes and nodes."""
-    registry, url = await registries()
-    registry.apply(AdoptLevel(LEVEL))
+    _, url = await registries()
     monkeypatch.setenv("VOLSTORE_ADDR", url)
     monkeypatch.setattr(overview, "on_terminal", lambda: True)
     return url

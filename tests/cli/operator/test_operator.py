@@ -37,8 +37,8 @@ from volstore.cli import backups
 from volstore.cli.operator.health import risk_of_restarting
 from volstore.cli.volumes import overview
 from volstore.client import SyncClient
-from volstore.core.legacy.commands import RegisterVolumesV2
 from volstore.core.nodes.commands import DeleteNode
+from volstore.core.volumes.commands import RegisterVolumes
 from volstore.http.server.settings import HttpSettings
 from volstore.server.sample import sample_nodes
 
@@ -461,9 +461,9 @@ async def test_an_earlier_moment_that_a_wrong_date_spoils_is_saved_with_a_warnin
 async def test_a_restore_lists_what_it_removes_and_asks_on_a_terminal(
     node: InProcessRegistry, cli: Cli, terminal: bool, flags: tuple[str, ...], typed: str, restores: bool
 ) -> None:
-    node.apply(RegisterVolumesV2((volume("earlier", plugin_id="plugin-id1"),)))
+    node.apply(RegisterVolumes((volume("earlier", plugin_id="plugin-id1"),)))
     assert (await cli("operator", "snapshot", "save", "b.snap")).code == 0
-    node.apply(RegisterVolumesV2((volume("later", plugin_id="plugin-id1"),)))
+    node.apply(RegisterVolumes((volume("later", plugin_id="plugin-id1"),)))
     before = node.fsm.digest()
     ours, theirs = os.openpty()
     with os.fdopen(ours, "r+b", buffering=0) as keyboard:

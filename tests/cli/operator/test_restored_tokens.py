@@ -9,8 +9,7 @@ from tests.http.cluster_admin import OneNode
 from tests.http.conftest import SETTINGS, quiet_log, serve
 from volstore.api.operator.endpoints import operator_routes
 from volstore.core.acl.commands import BootstrapAcl
-from volstore.core.cluster_commands import AdoptLevel, AdvanceTime
-from volstore.core.store.levels import LEVEL
+from volstore.core.cluster_commands import AdvanceTime
 
 __all__ = ["quiet_log"]
 
@@ -22,7 +21,6 @@ async def registry(cli, monkeypatch):
         monkeypatch.setenv("VOLSTORE_ADDR", api.url)
         assert (await cli("operator", "backup", "save", "empty.snap")).code == 0
     async for api in serve(replace(SETTINGS, acl_enabled=True), more=operator_routes(OneNode())):
-        api.registry.apply(AdoptLevel(LEVEL))
         api.registry.apply(AdvanceTime(0, 0, 10**18))
         api.registry.apply(BootstrapAcl("first", sha256(b"mine").digest()))
         monkeypatch.setenv("VOLSTORE_ADDR", api.url)

@@ -12,7 +12,6 @@ from tests.http.guarded import MANAGEMENT
 from volstore.api.operator.endpoints import operator_routes
 from volstore.cli.nodes import removal
 from volstore.cli.volumes import overview
-from volstore.core.cluster_commands import AdoptLevel
 
 
 @pytest.fixture
@@ -22,7 +21,6 @@ async def cluster(monkeypatch):
         monkeypatch.setenv("VOLSTORE_ADDR", api.url)
         monkeypatch.setenv("VOLSTORE_TOKEN", MANAGEMENT)
         async with Agent(api).running() as running:
-            api.registry.apply(AdoptLevel(10))
             running.driver = await running.runs("p")
             plain = {"PluginID": "p", "DefaultSize": 2**20, "Secrets": {"key": "hush"}, "Owner": "999"}
             assert (await running.admin("PUT", "/v1/class/plain", plain))[0] == 200

@@ -12,7 +12,6 @@ from tests.http.conftest import quiet_log
 from tests.problems import seen
 from volstore.api.health import checks
 from volstore.core.attachments import unreachable
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.usage import problems
 from volstore.core.volumes.rows import Topology
 
@@ -23,7 +22,6 @@ WEEK = 7 * 24 * 3600 * 10**9
 @pytest.fixture
 async def saved(run, cluster):
     """The volume db has a snapshot and a backup."""
-    cluster.api.registry.apply(AdoptLevel(13))
     await run("create db --class fast")
     cluster.restic.contents["pid-1"] = "rows"
     await run("snapshot create db monday")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hashlib import sha256
 
-from tests.core.machine import SECOND, Machine, allocation, node, volume
+from tests.core.machine import SECOND, Machine, allocation, grant_token, node, put_node, put_volumes, volume
 from volstore.core.acl.commands import (
     BootstrapAcl,
     DeleteAclPolicy,
@@ -174,7 +174,7 @@ def put_policy(machine: Machine, name: str, text: str) -> Outcome:
 
 def put_token(machine: Machine, accessor: str, *policies: str, ttl: int = 0) -> Outcome:
     kind = "client" if policies else "management"
-    command = PutAclTokenV1(accessor, hashed(f"secret of {accessor}"), accessor, kind, policies, ttl=ttl)
+    command = grant_token(accessor, hashed(f"secret of {accessor}"), accessor, kind, policies, ttl=ttl)
     return machine.do(command)
 
 
@@ -190,10 +190,10 @@ def refusal(outcome: Outcome) -> tuple[int, str]:
 def prepared() -> Machine:
     """A node with a secret, its plugin, a volume, an allocation; policies and tokens named alike."""
     machine = Machine()
-    machine.done(PutNode(node("n1", secret_hash=hashed("secret of n1"))))
-    machine.done(PutNode(node("n2", secret_hash=hashed("secret of n2"))))
-    machine.done(RegisterVolumesV1("default", (volume("v"),)))
-    machine.done(PutAllocationsV1((allocation("a1"), allocation("a2", node_id="n2"))))
+    machine.done(put_node(node("n1", secret_hash=hashed("secret of n1"))))
+    machine.done(put_node(node("n2", secret_hash=hashed("secret of n2"))))
+    machine.done(put_volumes("default", (volume("v"),)))
+    machine.done(PutAllocations((allocation("a1"), allocation("a2", node_id="n2"))))
     for name, text in {
         "write": 'namespace "default" { policy = "write" } plugin { policy = "read" }',
         "read": 'namespace "default" { policy = "read" } plugin { policy = "read" }',

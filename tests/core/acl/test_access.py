@@ -21,7 +21,7 @@ from tests.core.acl.access import (
     refusal,
 )
 from tests.core.acl.management import MANAGEMENT_ALONE
-from tests.core.machine import SECOND, Machine, allocation, volume
+from tests.core.machine import SECOND, Machine, allocation, grant_token, put_volumes, volume
 from volstore.core.acl.commands import (
     EXPIRED_REMOVED_AT_ONCE,
     BootstrapAcl,
@@ -32,23 +32,15 @@ from volstore.core.acl.commands import (
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import Caller
 from volstore.core.acl.tables import POLICY, TOKEN
-from volstore.core.claims.allocation_commands import DeleteAllocation
-from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocations
+from volstore.core.claims.commands import ClaimVolume
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import DECLARATIONS, Command, management_only
-from volstore.core.legacy.commands import (
-    ClaimVolumeV1,
-    PutAclTokenV1,
-    PutAllocationsV1,
-    PutNamespaceV1,
-    RegisterVolumesV1,
-    RegisterVolumesV2,
-    RegisterVolumesV3,
-)
-from volstore.core.namespaces.commands import DeleteNamespace
+from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import (
     DeleteNode,
 )
+from volstore.core.store.levels import LEVEL
 from volstore.core.store.outcomes import Idempotency, decode_outcome
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.volumes.rows import MountOptions
@@ -92,28 +84,28 @@ def test_secrets_are_kept_for_another_server_only_by_who_may_see_them(
     text = 'namespace "default" { capabilities = ["csi-write-volume"] } plugin { policy = "read" }'
     assert put_policy(machine, "blind", text).status == 200
     assert put_token(machine, "blind", "blind").status == 200
-    machine.done(RegisterVolumesV1("default", (volume("s", external_id="s", secrets={"k": "secret"}),)))
+    machine.done(put_volumes("default", (volume("s", external_id="s", secrets={"k": "secret"}),)))
     plain, moved = volume("s", external_id="s"), volume("s", external_id="s", **elsewhere)
-    assert do_as(machine, Caller("blind"), RegisterVolumesV3((plain,))).status == 200
-    assert refusal(do_as(machine, Caller("blind"), RegisterVolumesV3((moved,)))) == DENIED
+    assert do_as(machine, Caller("blind"), RegisterVolumes((plain,), keep_secrets=True)).status == 200
     assert refusal(do_as(machine, Caller("blind"), RegisterVolumes((moved,), keep_secrets=True))) == DENIED
-    assert do_as(machine, Caller("write"), RegisterVolumesV3((moved,))).status == 200
+    assert refusal(do_as(machine, Caller("blind"), RegisterVolumes((moved,), keep_secrets=True))) == DENIED
+    assert do_as(machine, Caller("write"), RegisterVolumes((moved,), keep_secrets=True)).status == 200
     cleared = RegisterVolumes((plain,), keep_secrets=True, empty={(plain.namespace, plain.id): ("context",)})
     assert do_as(machine, Caller("blind"), cleared).status == (403 if moved.context else 200)
     assert machine.volume("s").secrets == {"k": "secret"}
-    assert do_as(machine, Caller("blind"), RegisterVolumesV2((plain,))).status == 200  # which has no secrets after that
+    assert do_as(machine, Caller("blind"), RegisterVolumes((plain,))).status == 200  # which has no secrets after that
 
 
 def test_a_removed_tokens_command_is_refused_at_its_own_index(machine: Machine) -> None:
     assert do_as(machine, Caller("write"), DeregisterVolume("default", "v")).status == 200
     assert machine.do(DeleteAclToken("write")).status == 200
-    outcome = do_as(machine, Caller("write"), RegisterVolumesV1("default", (volume("v"),)))
+    outcome = do_as(machine, Caller("write"), put_volumes("default", (volume("v"),)))
     assert (refusal(outcome), outcome.index) == (NOT_FOUND, machine.state.index)
     assert machine.state.volume("default", "v") is None
 
 
 def test_a_token_loses_its_rights_with_its_policy_and_gets_them_back_with_it(machine: Machine) -> None:
-    register = RegisterVolumesV1("default", (volume("w"),))
+    register = put_volumes("default", (volume("w"),))
     text = machine.state.access.policies.rows["write"].text
     machine.done(DeleteAclPolicy("write"))
     assert refusal(do_as(machine, Caller("write"), register)) == DENIED
@@ -122,11 +114,11 @@ def test_a_token_loses_its_rights_with_its_policy_and_gets_them_back_with_it(mac
 
 
 def test_the_anonymous_policy_is_for_whoever_has_no_token(machine: Machine) -> None:
-    register = RegisterVolumesV1("default", (volume("w"),))
+    register = put_volumes("default", (volume("w"),))
     assert refusal(do_as(machine, ANONYMOUS, register)) == DENIED
     put_policy(machine, "anonymous", machine.state.access.policies.rows["write"].text)
     assert do_as(machine, ANONYMOUS, register).status == 200
-    assert refusal(do_as(machine, Caller("read"), RegisterVolumesV1("default", (volume("x"),)))) == DENIED
+    assert refusal(do_as(machine, Caller("read"), put_volumes("default", (volume("x"),)))) == DENIED
 
 
 def test_a_removed_token_gets_no_remembered_outcome_either(machine: Machine) -> None:
@@ -153,7 +145,7 @@ def test_a_secret_of_a_node_that_is_gone_is_worth_nothing(machine: Machine) -> N
     assert machine.state.access.is_node_secret(hashed("secret of n1"))
     machine.done(DeleteNode("n1"))
     assert not machine.state.access.is_node_secret(hashed("secret of n1"))
-    assert refusal(do_as(machine, N1, ClaimVolumeV1("default", "v", "a1", 0))) == DENIED
+    assert refusal(do_as(machine, N1, ClaimVolume("default", "v", "a1", 0))) == DENIED
 
 
 # Bootstrap.
@@ -177,24 +169,24 @@ def test_bootstrap_works_once_and_again_only_with_the_index_of_the_last_time() -
 @pytest.mark.parametrize(
     ("command", "expected"),
     [
-        (PutAclTokenV1("x", b"h", "x", ""), (400, "token type must be client or management")),
-        (PutAclTokenV1("x", b"h", "x", "client"), (400, "client token missing policies")),
+        (grant_token("x", b"h", "x", ""), (400, "token type must be client or management")),
+        (grant_token("x", b"h", "x", "client"), (400, "client token missing policies")),
         (
-            PutAclTokenV1("x", b"h", "x", "management", ("p",)),
+            grant_token("x", b"h", "x", "management", ("p",)),
             (400, "management token cannot be associated with polic"),
         ),
-        (PutAclTokenV1("x", b"h", "x" * 257, "client", ("p",)), (400, "token name too long")),
-        (PutAclTokenV1("none", b"", "x", "client", ("p",)), (404, "cannot find token none")),
-        (PutAclTokenV1("read", b"", "x", "client", ("p",), True), (400, "cannot toggle global mode of read")),
-        (PutAclTokenV1("read", b"", "x", "client", ("p",), ttl=1), (400, "cannot change the expiration time of read")),
-        (PutAclTokenV1("read", b"h", "x", "client", ("p",)), (409, "token read already exists")),
+        (grant_token("x", b"h", "x" * 257, "client", ("p",)), (400, "token name too long")),
+        (grant_token("none", b"", "x", "client", ("p",)), (404, "cannot find token none")),
+        (grant_token("read", b"", "x", "client", ("p",), True), (400, "cannot toggle global mode of read")),
+        (grant_token("read", b"", "x", "client", ("p",), ttl=1), (400, "cannot update expiration TTL of read")),
+        (grant_token("read", b"h", "x", "client", ("p",)), (409, "token read already exists")),
         (DeleteAclToken("none"), (400, "Cannot delete nonexistent tokens: none")),
         (PutAclPolicy("we ird", "", "", parse_policy("")), (400, "invalid name 'we ird'")),
         (PutAclPolicy("p" * 129, "", "", parse_policy("")), (400, "invalid name 'ppp")),
         (PutAclPolicy("p", "d" * 257, "", parse_policy("")), (400, "description longer than 256")),
-        (PutNamespaceV1("a/b"), (400, "invalid name 'a/b'")),
-        (PutNamespaceV1("*"), (400, "invalid name '*'")),
-        (PutNamespaceV1("a", "d" * 257), (400, "description longer than 256")),
+        (PutNamespace("a/b"), (400, "invalid name 'a/b'")),
+        (PutNamespace("*"), (400, "invalid name '*'")),
+        (PutNamespace("a", "d" * 257), (400, "description longer than 256")),
         (DeleteNamespace("default"), (400, "validation: the default namespace cannot be deleted")),
         (DeleteNamespace("none"), (404, "namespace not found: none")),
     ],
@@ -210,7 +202,7 @@ def test_a_bad_command_is_refused_and_changes_nothing(
 
 
 def test_all_errors_are_listed_at_once_as_go_lists_them(machine: Machine) -> None:
-    outcome = machine.do(PutAclTokenV1("x", b"h", "x" * 300, "other"))
+    outcome = machine.do(grant_token("x", b"h", "x" * 300, "other"))
     assert outcome.text == (
         "token 0 invalid: 2 errors occurred:\n\t* token name too long\n\t* token type must be client or management\n\n"
     )
@@ -219,7 +211,7 @@ def test_all_errors_are_listed_at_once_as_go_lists_them(machine: Machine) -> Non
 def test_a_changed_token_keeps_its_secret_and_its_beginning(machine: Machine) -> None:
     old = machine.state.access.token("read")
     assert old is not None
-    machine.done(PutAclTokenV1("read", b"", "renamed", "client", ("write", "nodes")))
+    machine.done(grant_token("read", b"", "renamed", "client", ("write", "nodes")))
     new = machine.state.access.token_of(hashed("secret of read"), 0)
     assert new is not None
     assert (new.name, new.policies, new.modify_index) == ("renamed", ("write", "nodes"), machine.state.index)
@@ -255,7 +247,7 @@ def test_data_that_is_kept_survives_a_restore(machine: Machine) -> None:
         (POLICY, "read", lambda m: put_policy(m, "read", "")),
         (POLICY, "read", lambda m: m.done(DeleteAclPolicy("read"))),
         (POLICY, "new", lambda m: put_policy(m, "new", "")),
-        (TOKEN, "read", lambda m: m.done(PutAclTokenV1("read", b"", "x", "client", ("p",)))),
+        (TOKEN, "read", lambda m: m.done(grant_token("read", b"", "x", "client", ("p",)))),
         (TOKEN, "read", lambda m: m.done(DeleteAclToken("read"))),
         (TOKEN, "new", lambda m: put_token(m, "new", "read")),
     ],
@@ -278,11 +270,11 @@ def test_a_row_that_changed_has_moved_and_the_rest_has_not(
 
 
 def test_a_namespace_goes_only_when_nothing_is_in_it(machine: Machine) -> None:
-    machine.done(PutNamespaceV1("web", "d"))
+    machine.done(PutNamespace("web", "d"))
     created = machine.state.index
-    machine.done(RegisterVolumesV1("web", (volume("v"),)))
-    machine.done(PutAllocationsV1((allocation("b1", namespace="web"),)))
-    machine.done(PutNamespaceV1("web", "e"))
+    machine.done(put_volumes("web", (volume("v"),)))
+    machine.done(PutAllocations((allocation("b1", namespace="web"),)))
+    machine.done(PutNamespace("web", "e"))
     row = machine.state.namespace("web")
     assert row is not None
     assert (row.description, row.create_index, row.modify_index) == ("e", created, machine.state.index)
@@ -298,16 +290,15 @@ def test_a_namespace_goes_only_when_nothing_is_in_it(machine: Machine) -> None:
         assert state.namespace_rows.any_moved_since(before)
         assert state.namespace_rows.moved_since("web", before)
         assert not state.namespace_rows.moved_since("default", before)
-    assert machine.do(RegisterVolumesV1("web", (volume("v"),))).status == 400
+    assert machine.do(put_volumes("web", (volume("v"),))).status == 400
 
 
 @pytest.mark.parametrize(
-    ("level", "client_status", "status"), [(13, "complete", 200), (13, "lost", 409), (12, "complete", 409)]
+    ("level", "client_status", "status"), [(LEVEL, "complete", 200), (LEVEL, "lost", 409), (12, "complete", 409)]
 )
 def test_ended_allocations_are_deleted_with_their_namespace(level: int, client_status: str, status: int) -> None:
-    machine = Machine()
-    machine.done(AdoptLevel(level))
-    machine.done(PutNamespaceV1("web", ""))
-    machine.done(PutAllocationsV1((allocation("b1", namespace="web", client_status=client_status),)))
+    machine = Machine(level)
+    machine.done(PutNamespace("web", ""))
+    machine.done(PutAllocations((allocation("b1", namespace="web", client_status=client_status),)))
     assert machine.do(DeleteNamespace("web")).status == status
     assert (machine.state.allocation("b1") is None) == (status == 200)

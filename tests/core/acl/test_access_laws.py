@@ -7,7 +7,7 @@ from hashlib import sha256
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.core.machine import SECOND, Machine, grant_token, node, put_node, put_volumes, volume
+from tests.core.machine import SECOND, Machine, fsm_at, grant_token, node, put_node, put_volumes, volume
 from volstore.core.acl.commands import (
     BootstrapAcl,
     DeleteAclPolicy,
@@ -176,7 +176,7 @@ def restored(fsm: Fsm) -> Fsm:
 @settings(max_examples=100, deadline=None)
 @given(steps, st.sets(st.integers(0, 25)))
 def test_two_machines_agree_though_one_is_restored_on_its_way(done: list[Stamped], restores: set[int]) -> None:
-    straight, other = Fsm(), Fsm()
+    straight, other = fsm_at(), fsm_at()
     for number, step in enumerate(done):
         if number in restores:
             other = restored(other)
@@ -188,7 +188,7 @@ def test_two_machines_agree_though_one_is_restored_on_its_way(done: list[Stamped
 @settings(max_examples=100, deadline=None)
 @given(steps)
 def test_a_caller_that_is_denied_changes_nothing_and_only_management_changes_rights(done: list[Stamped]) -> None:
-    fsm = Fsm()
+    fsm = fsm_at()
     for step in done:
         access = fsm.state.access
         tables = [table.sum for table in fsm.state._tables()]
@@ -205,7 +205,7 @@ def test_a_caller_that_is_denied_changes_nothing_and_only_management_changes_rig
 @settings(max_examples=100, deadline=None)
 @given(steps)
 def test_every_token_is_found_by_its_secret_until_it_expires_and_nothing_else_is(done: list[Stamped]) -> None:
-    fsm = Fsm()
+    fsm = fsm_at()
     for step in done:
         fsm.apply(encode(step))
     now, access = fsm.state.log_time, fsm.state.access
@@ -220,7 +220,7 @@ def test_every_token_is_found_by_its_secret_until_it_expires_and_nothing_else_is
 @settings(max_examples=100, deadline=None)
 @given(steps)
 def test_nothing_is_ever_in_a_namespace_that_is_not_there(done: list[Stamped]) -> None:
-    fsm = Fsm()
+    fsm = fsm_at()
     for step in done:
         fsm.apply(encode(step))
         there = {row.name for row in fsm.state.namespaces()}

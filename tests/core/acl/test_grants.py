@@ -25,8 +25,9 @@ from volstore.core.acl.methods import (
     with_kept_secret,
 )
 from volstore.core.acl.policy import parse_policy
-from volstore.core.acl.rows import AclPolicy, AclToken, JobAcl, JobPolicy, MethodConfig
+from volstore.core.acl.rows import AclPolicy, AclToken, GrantedToken, JobAcl, JobPolicy, MethodConfig
 from volstore.core.acl.tables import ONE_FAMILY
+from volstore.core.legacy.commands import PutAclTokenV1
 from volstore.core.namespaces.commands import PutNamespace
 from volstore.core.namespaces.rows import FullNamespace
 from volstore.core.store.outcomes import Outcome
@@ -111,10 +112,12 @@ def test_rows_are_read_back_as_the_command_that_wrote_them_made_them() -> None:
     machine.done(PutJobPolicy("job", "", "", rules, JobAcl("default", "web")))
     machine.done(PutAclRole("1", "role", "", ("read",), True))
     machine.done(PutNamespace("web", meta={"k": "v"}))
+    machine.done(PutAclTokenV1("old", b"old", kind="management"))
     for state in (machine.state, machine.restored().state):
         assert type(state.access.policies.rows["job"]) is JobPolicy
         assert type(state.access.policies.rows["read"]) is AclPolicy
-        assert type(state.access.tokens.rows["read"]) is AclToken
+        assert type(state.access.tokens.rows["read"]) is GrantedToken
+        assert type(state.access.tokens.rows["old"]) is AclToken
         assert type(state.namespace("web")) is FullNamespace
         role = state.access.role_named("role")
         assert role is not None

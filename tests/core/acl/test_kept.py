@@ -7,8 +7,7 @@ from hashlib import sha256
 from tests.core.machine import Machine, grant_token, volume
 from volstore.core.acl.commands import OfferSession, PutAclPolicy, PutAclRole, PutAclToken, RoleName
 from volstore.core.acl.policy import parse_policy
-from volstore.core.backups.commands import BeginRestore, RestorePiece
-from volstore.core.legacy.commands import ReplaceRegistry
+from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.core.nodes.rows import Node
 from volstore.core.store.logtime import MAX_STEP
 
@@ -41,7 +40,7 @@ def test_tokens_and_what_they_may_do_stay_and_those_of_the_backup_do_not_come() 
     before = present.state.access
     present.done(BeginRestore("r", len(backup), sha256(backup).digest()))
     present.done(RestorePiece("r", 1, backup))
-    present.done(ReplaceRegistry("r"))
+    present.done(RestoreBackup("r", keep_access=True))
 
     for state in (present.state, present.restored().state):  # the latter as a member that gets a snapshot has it
         access = state.access
@@ -70,7 +69,7 @@ def test_tokens_that_are_kept_live_as_long_as_before_though_the_backup_is_of_a_l
         present.done(OfferSession("short-new", hashed("once")))
         present.done(BeginRestore("r", len(backup), sha256(backup).digest()))
         present.done(RestorePiece("r", 1, backup))
-        present.done(ReplaceRegistry("r"))
+        present.done(RestoreBackup("r", keep_access=True))
         for state in (present.state, present.restored().state):
             access, now = state.access, state.log_time
             assert access.token_of(hashed("short-new"), now + HOUR // 2) is not None

@@ -8,11 +8,11 @@ from tests.core.machine import Machine, allocation, controller, fingerprint, nod
 from volstore.core.attachments.commands import ReportAttachments, ReportOutcome
 from volstore.core.attachments.rows import Attachment, Operation, TargetState, VolumeState
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
-from volstore.core.claims.commands import ReleaseClaim
+from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import WRITE
-from volstore.core.legacy.commands import ClaimVolumeV3
 from volstore.core.nodes.commands import ReportNode
 from volstore.core.nodes.rows import NodeInfo
+from volstore.core.store.levels import LEVEL
 
 
 def managed(id: str, *, attaches: bool = True, **info: Any) -> ReportNode:
@@ -21,9 +21,9 @@ def managed(id: str, *, attaches: bool = True, **info: Any) -> ReportNode:
     return put_managed_node(node(id, node_plugins={"p": seen}, controller_plugins=controllers))
 
 
-def fleet(mode: str = "single-node-writer", *, attaches: bool = True) -> Machine:
+def fleet(mode: str = "single-node-writer", *, attaches: bool = True, level: int = LEVEL) -> Machine:
     """Volume v; nodes n1 and n2 with agents, and allocations a1 and a2 on them, b1 of job db on n1."""
-    machine = Machine().measured()
+    machine = Machine(level).measured()
     for id in ("n1", "n2"):
         machine.done(managed(id, attaches=attaches))
     machine.register(volume("v", access_mode=mode, secrets={"k": "s"}))
@@ -36,7 +36,7 @@ def fleet(mode: str = "single-node-writer", *, attaches: bool = True) -> Machine
 
 
 def take(machine: Machine, id: str, mode: int = WRITE, path: str = "") -> tuple[int, str]:
-    outcome = machine.do(ClaimVolumeV3("default", "v", id, mode, "", path))
+    outcome = machine.do(ClaimVolume("default", "v", id, mode, "", path))
     return outcome.status, outcome.text
 
 

@@ -6,16 +6,17 @@ from hashlib import sha256
 
 from msgspec.structs import replace
 
-from tests.core.machine import Machine, allocation, fingerprint, node, put_managed_node, put_node, volume
+from tests.core.machine import Machine, allocation, fingerprint, fsm_at, node, put_managed_node, put_node, volume
 from volstore.core.attachments.commands import ReportAttachments
 from volstore.core.attachments.rows import TargetState, VolumeState
-from volstore.core.backups.commands import BeginRestore, RestorePiece
+from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
-from volstore.core.claims.commands import ReleaseClaim
+from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import WRITE
-from volstore.core.legacy.commands import ClaimVolumeV3, RegisterVolumesV2, RestoreBackupV2
 from volstore.core.namespaces.rows import Namespace
 from volstore.core.nodes.rows import NodeInfo
+from volstore.core.store.levels import LEVEL
+from volstore.core.volumes.commands import RegisterVolumes
 from volstore.core.volumes.rows import Capability, Volume
 
 MANAGED, PLAIN = ("m1", "m2"), ("n1", "n2")
@@ -31,15 +32,15 @@ def disk(id: str, *capabilities: Capability, **changes: object) -> Volume:
     return replace(plain, **changes)
 
 
-def fleet(*volumes: Volume) -> Machine:
+def fleet(*volumes: Volume, level: int = LEVEL) -> Machine:
     """Nodes m1 and m2 with agents, n1 and n2 without. Allocation web-NODE and db-NODE on each."""
-    machine = Machine().measured()
+    machine = Machine(level).measured()
     for id in MANAGED:
         machine.done(put_managed_node(node(id, node_plugins={"p": fingerprint(node_info=NodeInfo(id=id))})))
     for id in PLAIN:
         machine.done(put_node(node(id)))
     machine.state.put_namespace(Namespace(name="other", create_index=1, modify_index=1))
-    machine.done(RegisterVolumesV2(volumes))
+    machine.done(RegisterVolumes(volumes))
     for job in ("web", "db"):
         for id in (*MANAGED, *PLAIN):
             machine.done(PutAllocationsAnywhere((allocation(f"{job}-{id}", node_id=id, job_id=job),)))
@@ -48,7 +49,7 @@ def fleet(*volumes: Volume) -> Machine:
 
 def use(machine: Machine, id: str, by: str, mode: int = WRITE, access: str = "", path: str = "") -> str:
     """The refusal's words, "" for a claim that was taken."""
-    outcome = machine.do(ClaimVolumeV3("default", id, by, mode, path=path, access_mode=access))
+    outcome = machine.do(ClaimVolume("default", id, by, mode, path=path, access_mode=access))
     assert outcome.status in (200, 400, 409), outcome
     return outcome.text
 
@@ -64,7 +65,9 @@ def report(machine: Machine, node_id: str, *targets: str, staged: bool = False) 
 
 
 def restored(machine: Machine, backup: bytes) -> None:
-    """Put a backup on as release 0.3.0 does, so that the registry forgets who has the volumes."""
+    """Lose the cluster, and restore the backup into a new one. So the registry forgets who has the volumes."""
+    machine.fsm = fsm_at()
+    machine.measured()
     machine.done(BeginRestore("r", len(backup), sha256(backup).digest()))
     machine.done(RestorePiece("r", 1, backup))
-    machine.done(RestoreBackupV2("r"))
+    machine.done(RestoreBackup("r", foreign=True, hosts_checked=True))

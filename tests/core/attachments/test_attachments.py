@@ -24,11 +24,10 @@ from volstore.core.attachments.rows import (
 )
 from volstore.core.attachments.unanswered_attach import LATE
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
-from volstore.core.claims.commands import DetachVolume, ReleaseClaim, SweepClaims
+from volstore.core.claims.commands import ClaimVolume, DetachVolume, ReleaseClaim, SweepClaims
 from volstore.core.claims.rows import READ, UNPUBLISHING, WRITE
 from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.commands import Command
-from volstore.core.legacy.commands import ClaimVolumeV3
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.core.volumes.rows import Topology
@@ -309,7 +308,7 @@ def test_two_registered_volumes_may_be_one_disk() -> None:
     machine = fleet(attaches=False)
     machine.register(volume("w", external_id="ext-v", access_mode="single-node-writer"))
     take(machine, "a1")
-    outcome = machine.do(ClaimVolumeV3("default", "w", "a2", WRITE))
+    outcome = machine.do(ClaimVolume("default", "w", "a2", WRITE))
     assert outcome.status == 409
     assert "one node at a time" in outcome.text
 
@@ -318,10 +317,10 @@ def test_a_node_takes_only_what_it_can_reach_and_has_room_for() -> None:
     machine = fleet(attaches=False)
     machine.done(managed("n1", attaches=False, max_volumes=1, accessible_topology=Topology({"Zone": "a"})))
     machine.register(volume("w", topologies=(Topology({"zone": "b"}),)))
-    assert "topology" in machine.do(ClaimVolumeV3("default", "w", "a1", WRITE)).text
+    assert "topology" in machine.do(ClaimVolume("default", "w", "a1", WRITE)).text
     take(machine, "a1")
     machine.register(volume("x"))
-    assert "takes there" in machine.do(ClaimVolumeV3("default", "x", "a1", WRITE)).text
+    assert "takes there" in machine.do(ClaimVolume("default", "x", "a1", WRITE)).text
 
 
 @pytest.mark.parametrize("path", ["srv", "/srv/", "/a//b", "/a/../b", "/a\n", "/" + 1025 * "x"])
@@ -355,7 +354,7 @@ def test_one_call_of_a_plugin_is_made_at_a_time() -> None:
     machine = fleet()
     for number in range(3):
         machine.register(volume(f"v{number}"))
-        machine.done(ClaimVolumeV3("default", f"v{number}", "a1", WRITE))
+        machine.done(ClaimVolume("default", f"v{number}", "a1", WRITE))
     states = [one.state for one in machine.state.attachments.calls]
     assert states.count(ASSIGNED) == 1
     first = next(iter(machine.state.attachments.calls))
@@ -428,7 +427,7 @@ def test_one_disk_is_mounted_on_one_host_and_detached_only_once_nothing_is_there
         if kind < 0.15:
             count += 1
             machine.done(PutAllocationsAnywhere((allocation(f"a{count}", node_id=id, job_id=draw.choice("xy")),)))
-            machine.do(ClaimVolumeV3("default", draw.choice("vw"), f"a{count}", draw.choice((READ, WRITE))))
+            machine.do(ClaimVolume("default", draw.choice("vw"), f"a{count}", draw.choice((READ, WRITE))))
         elif kind < 0.3 and count:
             ended = f"a{draw.randint(1, count)}"
             known = machine.state.allocation(ended)

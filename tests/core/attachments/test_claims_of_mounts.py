@@ -7,7 +7,7 @@ from tests.core.machine import Machine, drain_node, volume
 from volstore.core.attachments.rows import ATTACHED
 from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import READ, WRITE
-from volstore.core.legacy.commands import RegisterVolumesV2
+from volstore.core.volumes.commands import RegisterVolumes
 from volstore.core.volumes.rows import Capability
 
 RESUME = ClaimVolume("default", "v", "a1", WRITE, resume=True)
@@ -45,7 +45,7 @@ def test_a_release_stays_in_another_mode_and_on_a_drained_node() -> None:
 def test_readers_that_share_get_the_mode_for_many_nodes() -> None:
     machine = fleet(attaches=False)
     modes = tuple(Capability(mode, "file-system") for mode in ("single-node-writer", "multi-node-reader-only"))
-    machine.done(RegisterVolumesV2((volume("w", access_mode="", attachment_mode="", requested_capabilities=modes),)))
+    machine.done(RegisterVolumes((volume("w", access_mode="", attachment_mode="", requested_capabilities=modes),)))
     for id in ("a1", "a2"):
         machine.done(ClaimVolume("default", "w", id, READ, share=True))
     assert "until its last claim is released" in machine.do(ClaimVolume("default", "w", "c1", WRITE, share=True)).text

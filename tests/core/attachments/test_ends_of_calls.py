@@ -2,31 +2,16 @@
 
 from __future__ import annotations
 
-import pytest
-
+from tests.core.attachments.calls import answer, detaching
 from tests.core.attachments.helpers import call, fleet, managed, release, report, row, take, the
-from tests.core.machine import Machine, volume
+from tests.core.machine import volume
 from tests.problems import of_registry
 from volstore.api.attachments.endpoints import _attachment
-from volstore.core.attachments.commands import CancelOperation, FenceNode, ReportOutcome
+from volstore.core.attachments.commands import CancelOperation, FenceNode
 from volstore.core.attachments.problems import UNMOUNT_STUCK
 from volstore.core.attachments.rows import ASSIGNED, ATTACHED, QUEUED
+from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import WRITE
-from volstore.core.legacy.commands import ClaimVolumeV3, FenceNodeV2, ReportOutcomeV4
-
-
-def answer(machine: Machine, code: str, kind: type[ReportOutcomeV4] = ReportOutcome) -> None:
-    (one,) = (one for one in machine.state.attachments.calls if one.state == ASSIGNED)
-    machine.done(kind(one.id, one.attempt, code))
-
-
-def detaching() -> Machine:
-    machine = fleet()
-    take(machine, "a1")
-    answer(machine, "OK")
-    release(machine, "a1")
-    report(machine)
-    return machine
 
 
 def test_a_detach_that_finds_nothing_is_repeated_until_an_operator_ends_it() -> None:
@@ -39,12 +24,6 @@ def test_a_detach_that_finds_nothing_is_repeated_until_an_operator_ends_it() -> 
     answer(machine, "NOT_FOUND")
     machine.done(CancelOperation(call(machine).id))
     assert take(machine, "a2") == (200, "")
-
-
-def test_the_released_command_takes_not_found_as_a_detach() -> None:
-    machine = detaching()
-    answer(machine, "NOT_FOUND", ReportOutcomeV4)
-    assert row(machine) is None
 
 
 def test_an_unimplemented_call_is_repeated_only_after_a_controller_has_reported() -> None:
@@ -67,18 +46,15 @@ def test_an_unimplemented_attach_ends_with_its_claim() -> None:
     assert (row(machine), list(machine.state.attachments.calls)) == (None, [])
 
 
-@pytest.mark.parametrize(("fence", "ends"), [(FenceNode, True), (FenceNodeV2, False)])
-def test_a_fence_ends_the_calls_of_its_node(fence: type[FenceNodeV2], ends: bool) -> None:
+def test_a_fence_ends_the_calls_of_its_node() -> None:
     machine = detaching()
     first = call(machine)
     machine.register(volume("w", external_id="ext-w"))
-    machine.done(ClaimVolumeV3("default", "w", "a2", WRITE))
+    machine.done(ClaimVolume("default", "w", "a2", WRITE))
     (other,) = machine.state.attachments.on_node("n2")
     assert f"of another volume (operation {first.id} on node" in _attachment(machine.state, other).awaits
-    machine.done(fence("n1", True, force=True))
-    assert bool(machine.state.attachments.assigned_to("n2")) == ends
-    if not ends:
-        return
+    machine.done(FenceNode("n1", True, force=True))
+    assert machine.state.attachments.assigned_to("n2")
     answer(machine, "OK")
     assert machine.state.attachments.on_node("n2")[0].state == ATTACHED
     for _ in ("the detach", "the one that confirms it"):

@@ -5,31 +5,22 @@ from __future__ import annotations
 import random
 
 import pytest
-from msgspec.structs import replace
 
-from tests.core.attachments.helpers import fleet, managed
-from tests.core.machine import Machine, volume
+from tests.core.attachments.controllers import report
+from tests.core.attachments.helpers import fleet
+from tests.core.machine import volume
 from volstore.core.attachments.commands import FenceNode, ReportOutcome
 from volstore.core.attachments.operations import MOST_AT_ONCE, SECOND
 from volstore.core.attachments.rows import ASSIGNED
+from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import WRITE
-from volstore.core.cluster_commands import AdoptLevel, AdvanceTime
-from volstore.core.legacy.commands import ClaimVolumeV3
+from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.nodes import executors
 from volstore.core.nodes.commands import SetNodeStatus
 
 
-def report(id, calls, **flags):
-    command = managed(id)
-    seen = command.node.controller_plugins["p"]
-    seen = replace(seen, controller_info=replace(seen.controller_info, **flags))
-    attributes = {"csi.p.controller_calls": str(calls)} if calls else {}
-    return replace(command, node=replace(command.node, controller_plugins={"p": seen}, attributes=attributes))
-
-
 def fleet_with(first, second):
     machine = fleet("multi-node-multi-writer")
-    machine.done(AdoptLevel(9))
     machine.done(report("n1", first))
     machine.done(report("n2", second))
     return machine
@@ -39,7 +30,7 @@ def claim(machine, count, allocation="a1"):
     for number in range(count):
         if machine.state.volume("default", f"v{number}") is None:
             machine.register(volume(f"v{number}", access_mode="multi-node-multi-writer"))
-        machine.done(ClaimVolumeV3("default", f"v{number}", allocation, WRITE))
+        machine.done(ClaimVolume("default", f"v{number}", allocation, WRITE))
 
 
 def running(machine):
@@ -53,15 +44,6 @@ def test_the_oldest_calls_run_as_many_at_once_as_every_agent_allows(first, secon
     machine = fleet_with(first, second)
     claim(machine, 20)
     assert [call.external_id for call in running(machine)] == [f"ext-v{number}" for number in range(most)]
-
-
-def test_the_log_of_a_release_keeps_one_call_at_a_time():
-    machine = Machine().measured()
-    machine.done(report("n1", 4))
-    assert machine.state.level < 9
-    assert executors.at_once(machine.state, "p") == 1
-    machine.done(AdoptLevel(9))
-    assert executors.at_once(machine.state, "p") == 4
 
 
 def test_one_disk_has_one_call_at_a_time_and_holds_up_no_other():

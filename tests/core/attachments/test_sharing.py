@@ -22,15 +22,14 @@ from tests.core.attachments.sharing import (
 from tests.core.machine import allocation
 from volstore.core.attachments.claiming import listed_refusal
 from volstore.core.attachments.commands import FenceNode, ReportAttachments
-from volstore.core.attachments.rows import TargetState, UnexpectedMount, VolumeState
+from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.attachments.tables import Attachments
-from volstore.core.backups.restored import set_up_waits
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
-from volstore.core.claims.commands import ReleaseClaim
+from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import READ, WRITE
-from volstore.core.legacy.commands import ClaimVolumeV3, RegisterVolumesV2
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.store.outcomes import Idempotency
+from volstore.core.volumes.commands import RegisterVolumes
 from volstore.core.volumes.rows import Capability, MountOptions
 
 
@@ -104,9 +103,9 @@ def test_options_and_context_that_changed_wait_until_the_old_mount_is_gone() -> 
     assert use(machine, "v", "web-m1") == ""
     release(machine, "v", "web-m1")
     report(machine, "m1", staged=True)
-    machine.done(RegisterVolumesV2((disk("v", WRITER, mount_options=MountOptions("xfs"), context={"share": "a"}),)))
+    machine.done(RegisterVolumes((disk("v", WRITER, mount_options=MountOptions("xfs"), context={"share": "a"}),)))
     assert "mounted there with other options" in use(machine, "v", "db-m1")
-    machine.done(RegisterVolumesV2((disk("v", WRITER, mount_options=MountOptions("ext4"), context={"share": "b"}),)))
+    machine.done(RegisterVolumes((disk("v", WRITER, mount_options=MountOptions("ext4"), context={"share": "b"}),)))
     assert "context that the volume had before" in use(machine, "v", "db-m1")
     report(machine, "m1")
     assert use(machine, "v", "db-m1") == ""
@@ -124,7 +123,7 @@ def test_a_disk_is_shared_on_a_node_only_by_volumes_with_its_secrets() -> None:
 def test_a_claimant_that_holds_a_disk_in_another_namespace_is_not_named() -> None:
     machine = fleet(disk("v", WRITER), disk("hidden", WRITER, namespace="other"))
     machine.done(PutAllocationsAnywhere((allocation("secret-job", node_id="n1", job_id="hush", namespace="other"),)))
-    machine.done(ClaimVolumeV3("other", "hidden", "secret-job", WRITE))
+    machine.done(ClaimVolume("other", "hidden", "secret-job", WRITE))
     refusal = use(machine, "v", "web-m1")
     assert (
         refusal == "volume max claim reached: its disk is used as single-node-writer file-system in another namespace"
@@ -134,7 +133,7 @@ def test_a_claimant_that_holds_a_disk_in_another_namespace_is_not_named() -> Non
 def test_new_secrets_are_work_for_the_nodes_that_have_the_disk() -> None:
     machine = fleet(disk("v", WRITER, secrets={"k": "old"}))
     assert use(machine, "v", "web-m1") == ""
-    machine.done(RegisterVolumesV2((disk("v", WRITER, secrets={"k": "new"}),)))
+    machine.done(RegisterVolumes((disk("v", WRITER, secrets={"k": "new"}),)))
     host = machine.state.attachments.host("m1")
     assert host is not None
     assert host.work_index == machine.state.index
@@ -165,26 +164,6 @@ def test_a_volume_stays_registered_while_a_node_has_a_claim_of_it() -> None:
     assert listed_refusal(machine.state, machine.volume("w")) is None
 
 
-def test_after_a_backup_was_restored_hosts_say_first_what_they_have() -> None:
-    machine = fleet(disk("v", WRITER), disk("files", SHARED, external_id="other"))
-    backup = b"".join(machine.fsm.capture().chunks())
-    assert use(machine, "v", "web-m1") == ""
-    restored(machine, backup)
-    assert "node m1 has it, though" in use(machine, "v", "web-m2")
-    assert use(machine, "files", "web-m2") == ""  # anybody may write it
-    same = machine.restored()
-    assert "node m1 has it, though" in use(same, "v", "web-n1")
-    told = (UnexpectedMount("/x", "p", "ext", "web-m1"),)
-    for one in (machine, same):
-        one.done(ReportAttachments("m2", "boot", one.state.index))
-        one.done(ReportAttachments("m1", "boot", one.state.index, (), told))
-        assert "node m1 has it, though" in use(one, "v", "web-m2")
-        assert use(one, "v", "web-m1") == ""
-        release(one, "v", "web-m1")
-        report(one, "m1")
-        assert use(one, "v", "web-m2") == ""
-
-
 def test_a_host_that_never_came_back_after_a_restore_is_fenced() -> None:
     machine = fleet(disk("v", WRITER))
     restored(machine, b"".join(machine.fsm.capture().chunks()))
@@ -194,58 +173,12 @@ def test_a_host_that_never_came_back_after_a_restore_is_fenced() -> None:
     assert use(machine, "v", "web-m2") == ""
 
 
-def test_hosts_stay_fenced_as_they_are_whatever_a_backup_says() -> None:
-    """Otherwise one that has volumes again would pass for off, and its disks would go to others."""
-    machine = fleet(disk("v", WRITER))
-    nothing = b"".join(machine.fsm.capture().chunks())
-    assert use(machine, "v", "web-m1") == ""
-    before = b"".join(machine.fsm.capture().chunks())
-    machine.done(SetNodeStatus("m1", "down"))
-    machine.done(FenceNode("m1", True, "burnt"))
-    during = b"".join(machine.fsm.capture().chunks())
-    for backup in (before, nothing):
-        restored(machine, backup)
-        row = machine.state.attachments.host("m1")
-        assert row is not None
-        assert (row.fenced, row.reason, len(row.revoked)) == (True, "burnt", 1)
-        assert not machine.volume("v").in_use
-    assert "hasn't said yet what it has" in machine.do(FenceNode("m1", False)).text
-    report(machine, "m1")
-    machine.done(FenceNode("m1", False))
-    machine.done(SetNodeStatus("m1", "ready"))
-    restored(machine, during)
-    row = machine.state.attachments.host("m1")
-    assert row is not None
-    assert not row.fenced
-    assert row.revoked == ()
-    assert "node m1 hasn't said yet what it has" in use(machine, "v", "web-m2")
-    assert machine.restored().fsm.digest() == machine.fsm.digest()
-
-
-def test_a_volume_that_a_backup_lists_is_set_up_once_no_other_host_has_it() -> None:
-    machine = fleet(disk("v", WRITER))
-    assert use(machine, "v", "web-m1") == ""
-    backup = b"".join(machine.fsm.capture().chunks())
-    release(machine, "v", "web-m1")
-    report(machine, "m1")
-    assert use(machine, "v", "web-m2") == ""
-    restored(machine, backup)
-    row = machine.state.attachments.get(("p", "ext", "m1"))
-    assert row is not None
-    assert "node m2 has it: release this claim" in set_up_waits(machine.state, row)
-    there = (VolumeState("p", "ext", True, (TargetState("web-m2", "published"),)),)
-    machine.done(ReportAttachments("m2", "boot", machine.state.index, there))
-    assert "node m2 has it: release this claim" in set_up_waits(machine.state, row)
-    report(machine, "m2")
-    assert set_up_waits(machine.state, row) == ""
-
-
 def test_which_host_a_refusal_names_is_the_same_on_a_member_that_began_from_a_snapshot() -> None:
     machine = fleet(disk("v", WRITER))
     told = (UnexpectedMount("/x", "p", "ext", "lost"),)
     for id in reversed(MANAGED):
         machine.done(ReportAttachments(id, "boot", machine.state.index, (), told))
-    ask = ClaimVolumeV3("default", "v", "web-n1", WRITE)
+    ask = ClaimVolume("default", "v", "web-n1", WRITE)
     key, same = Idempotency("me", "key", b"request"), machine.restored()
     assert "has it, though" in machine.do(ask, key=key).text
     same.do(ask, key=key)

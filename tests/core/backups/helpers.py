@@ -5,14 +5,13 @@ from __future__ import annotations
 from hashlib import sha256
 
 from tests.core.machine import Machine
-from volstore.core.attachments.commands import ReportAttachments
+from volstore.core.attachments.commands import FenceNode, ReportAttachments, ReportOutcome
 from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
-from volstore.core.legacy.commands import FenceNodeV2
 from volstore.core.store.outcomes import Outcome
 
 MOUNT = UnexpectedMount("/x", "p", "ext-v", "a1")
-FENCE, LIFT = FenceNodeV2("n1", True, force=True), FenceNodeV2("n1", False)
+FENCE, LIFT = FenceNode("n1", True, force=True), FenceNode("n1", False)
 
 
 def backup_of(machine: Machine) -> bytes:
@@ -32,3 +31,10 @@ def restore(machine: Machine, data: bytes) -> Outcome:
 
 def tell(machine: Machine, node_id: str, *mounts: UnexpectedMount) -> None:
     machine.done(ReportAttachments(node_id, "boot", machine.state.index, (), mounts))
+
+
+def answer(machine: Machine, code: str) -> tuple[str, str, str]:
+    """End the only call. Returns its kind, its node and its executor."""
+    (call,) = machine.state.attachments.calls
+    machine.done(ReportOutcome(call.id, call.attempt, code))
+    return call.kind, call.node_id, call.executor

@@ -11,9 +11,7 @@ from volstore.core.backups import inheriting, recovery, restored, unlisted
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.core.backups.restored import Lineage
 from volstore.core.backups.rows import Ancestor
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.lifecycle.rows import FullDisk
-from volstore.core.store.levels import LEVEL
 
 
 def test_a_backup_is_the_clusters_own_only_by_its_origin_or_by_a_volume_that_the_cluster_has_had():
@@ -74,7 +72,7 @@ def rebuilt_from(lost):
     """A new cluster that has a node agent already, and so inherits from the backup."""
     machine = Machine()
     machine.clock += 10**12
-    machine.measured().done(AdoptLevel(LEVEL))
+    machine.measured()
     machine.done(managed("n3"))
     report(machine, "n3")
     restore(machine, backup_of(lost), foreign=True, hosts_checked=True)

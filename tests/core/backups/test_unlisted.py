@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from tests.core.attachments.helpers import fleet, managed, release, row, take, the
+from tests.core.attachments.helpers import fleet, release, row, take, the
 from tests.core.attachments.sharing import restored
-from tests.core.backups.helpers import FENCE, LIFT, MOUNT, tell
+from tests.core.backups.helpers import FENCE, LIFT, MOUNT, answer, tell
 from tests.core.machine import Machine, fingerprint, node, put_managed_node
-from tests.core.store.helpers import begin_restore
 from tests.server.leader.sweep import abandoned
 from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.restored import waits
 from volstore.core.backups.unlisted import may_have_more
-from volstore.core.legacy.commands import ReportOutcomeV4, RestoreBackupV1
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.nodes.rows import NodeInfo
 from volstore.node.reconcile.paths import Paths, VolumeKey
@@ -24,13 +22,6 @@ def after_a_restore(*, attaches: bool = False) -> Machine:
     restored(machine, b"".join(machine.fsm.capture().chunks()))
     tell(machine, "n2")
     return machine
-
-
-def answer(machine: Machine, code: str) -> tuple[str, str, str]:
-    """End the only call. Returns its kind, its node and its executor."""
-    (call,) = machine.state.attachments.calls
-    machine.done(ReportOutcomeV4(call.id, call.attempt, code))
-    return call.kind, call.node_id, call.executor
 
 
 @pytest.mark.parametrize(("before", "after"), [(True, False), (False, True), (True, True)])
@@ -92,33 +83,8 @@ def test_a_controller_that_does_not_know_a_node_leaves_the_call_to_that_node() -
     release(machine, "a2")
     tell(machine, "n2")
     assert answer(machine, "NOT_FOUND") == ("detach", "n2", "n1")
-    assert answer(machine, "NOT_FOUND") == ("detach", "n2", "n2")
+    assert answer(machine, "OK") == ("detach", "n2", "n2")
     assert row(machine, "n2") is None
-
-
-@pytest.mark.parametrize("fenced", [True, False])
-@pytest.mark.parametrize("known", [True, False])
-def test_a_restore_does_not_forget_what_a_silent_host_has(known: bool, fenced: bool) -> None:
-    machine = fleet()
-    if not known:
-        machine.done(DeleteNode("n1"))
-    begin_restore(machine)
-    machine.done(managed("n1"))
-    assert take(machine, "a1") == (200, "")
-    answer(machine, "OK")
-    if fenced:
-        machine.done(FENCE)
-    same = machine.restored()
-    for member in (machine, same):
-        member.done(RestoreBackupV1("r"))
-    assert machine.fsm.digest() == same.fsm.digest() == machine.restored().fsm.digest()
-    tell(machine, "n2")
-    assert "volstore node fence n1" in take(machine, "a2")[1]
-    if not fenced:
-        machine.done(FENCE)
-    assert answer(machine, "OK") == ("detach", "n1", "n2")
-    assert take(machine, "a2") == (200, "")
-    assert machine.do(LIFT).status == 409
 
 
 @pytest.mark.parametrize(

@@ -6,9 +6,8 @@ import pytest
 
 from tests.core.machine import Machine, allocation, machine_with_plugin, node, put_node, volume
 from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocationsAnywhere
-from volstore.core.claims.commands import ClaimKey, ReleaseClaim, SweepClaims, SweepClaimsOfGoneAllocations
+from volstore.core.claims.commands import ClaimKey, ClaimVolume, ReleaseClaim, SweepClaims, SweepClaimsOfGoneAllocations
 from volstore.core.claims.rows import READ, WRITE
-from volstore.core.legacy.commands import ClaimVolumeV3, RegisterVolumesV2
 from volstore.core.volumes.commands import RegisterVolumes
 from volstore.core.volumes.rows import Capability
 
@@ -22,7 +21,7 @@ def open_to(*capabilities: Capability) -> Machine:
     """A volume with these, two allocations of job web on n1 and n2, one of job db on each."""
     machine = machine_with_plugin()
     machine.done(put_node(node("n2")))
-    machine.done(RegisterVolumesV2((volume(access_mode="", attachment_mode="", requested_capabilities=capabilities),)))
+    machine.done(RegisterVolumes((volume(access_mode="", attachment_mode="", requested_capabilities=capabilities),)))
     machine.done(
         PutAllocationsAnywhere(
             (
@@ -38,7 +37,7 @@ def open_to(*capabilities: Capability) -> Machine:
 
 def take(machine: Machine, id: str, mode: int = WRITE, access: str = "", attachment: str = "") -> str:
     """The refusal's words, "" for a claim that was taken."""
-    outcome = machine.do(ClaimVolumeV3("default", "v", id, mode, access_mode=access, attachment_mode=attachment))
+    outcome = machine.do(ClaimVolume("default", "v", id, mode, access_mode=access, attachment_mode=attachment))
     return outcome.text.partition(": claimed by ")[0]
 
 

@@ -13,8 +13,8 @@ from volstore.core.claims.allocation_commands import (
     PutAllocations,
     PutAllocationsAnywhere,
 )
+from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import WRITE, Allocation
-from volstore.core.legacy.commands import ClaimVolumeV2
 from volstore.core.rules import refused_parts
 from volstore.core.store import tombstones
 
@@ -146,7 +146,7 @@ def test_a_report_with_too_many_that_are_refused_stores_none() -> None:
     many = [f"m{number:03}" for number in range(MOST_REFUSED + 1)]
     machine = claimable("multi-node-multi-writer", *(allocation(id) for id in many))
     for id in many:
-        machine.done(ClaimVolumeV2("default", "v", id, 0))
+        machine.done(ClaimVolume("default", "v", id, 0))
     moved = tuple(allocation(id, node_id="n2") for id in many)
     outcome = machine.do(PutAllocations((*moved, allocation("new"))))
     assert (outcome.status, outcome.text.endswith("; 50 more are refused, and none was stored")) == (409, True)

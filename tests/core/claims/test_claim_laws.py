@@ -8,28 +8,25 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.core.machine import Machine, allocation, fingerprint, volume
+from tests.core.machine import Machine, allocation, claim_volume, fingerprint, put_volumes, volume
 from tests.core.steps import Step, new_fsm, perform, sequences
 from tests.server.leader.sweep import abandoned
 from volstore.api.volumes.views import volume_item
-from volstore.core.claims.allocation_commands import DeleteAllocation
-from volstore.core.claims.commands import ClaimKey, DetachVolume, ReleaseClaim, SweepClaimsOfGoneAllocations
+from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocations, PutAllocationsAnywhere
+from volstore.core.claims.commands import (
+    ClaimKey,
+    ClaimVolume,
+    DetachVolume,
+    ReleaseClaim,
+    SweepClaimsOfGoneAllocations,
+)
 from volstore.core.claims.rows import READ, RELEASE, WRITE, Claim
 from volstore.core.claims.rules import READER_ONLY_MODES
 from volstore.core.commands import Command
-from volstore.core.legacy.commands import (
-    ClaimVolumeV1,
-    ClaimVolumeV2,
-    ClaimVolumeV3,
-    PutAllocationsV1,
-    PutAllocationsV2,
-    PutNamespaceV1,
-    RegisterVolumesV1,
-    RegisterVolumesV2,
-)
+from volstore.core.namespaces.commands import PutNamespace
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.state import State
-from volstore.core.volumes.commands import DeregisterVolume
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import ACCESS_MODES, SINGLE_NODE_MODES, Capability, Volume
 
@@ -50,15 +47,15 @@ _nodes = st.sampled_from(NODES)
 
 def _reported(id: str, status: str) -> Command:
     row = next(row for row in ALLOCATIONS if row.id == id)
-    return PutAllocationsV1(
+    return PutAllocationsAnywhere(
         (allocation(id, job_id=row.job_id, node_id=row.node_id, namespace=row.namespace, client_status=status),)
     )
 
 
 _commands: st.SearchStrategy[Command] = st.one_of(
-    st.builds(ClaimVolumeV1, st.just("default"), st.just("v"), _ids, st.sampled_from((READ, WRITE))),
-    st.builds(ClaimVolumeV1, st.just("default"), st.just("v"), _ids, st.sampled_from((READ, WRITE))),
-    st.builds(ClaimVolumeV1, st.just("default"), st.just("v"), _ids, st.just(RELEASE), st.integers(0, 3)),
+    st.builds(claim_volume, st.just("default"), st.just("v"), _ids, st.sampled_from((READ, WRITE))),
+    st.builds(claim_volume, st.just("default"), st.just("v"), _ids, st.sampled_from((READ, WRITE))),
+    st.builds(claim_volume, st.just("default"), st.just("v"), _ids, st.just(RELEASE), st.integers(0, 3)),
     st.builds(_reported, _ids, st.sampled_from(("running", "running", "lost", "complete"))),
     st.builds(DeleteAllocation, _ids),
     st.builds(SetNodeStatus, _nodes, st.sampled_from(("down", "ready"))),
@@ -75,7 +72,7 @@ def prepared(mode: str) -> Machine:
     for node in NODES:
         machine.report(node, node_plugins={"p": fingerprint()})
     machine.register(volume("v", access_mode=mode))
-    machine.done(PutAllocationsV1(ALLOCATIONS))
+    machine.done(PutAllocationsAnywhere(ALLOCATIONS))
     return machine
 
 
@@ -114,16 +111,16 @@ _MODES = (
 )
 
 
-def _open_to(capabilities: list[Capability]) -> RegisterVolumesV2:
+def _open_to(capabilities: list[Capability]) -> RegisterVolumes:
     given = volume("v", access_mode="", attachment_mode="", requested_capabilities=tuple(capabilities))
-    return RegisterVolumesV2((given,))
+    return RegisterVolumes((given,))
 
 
 _some_modes = st.lists(st.sampled_from(_MODES), min_size=1, max_size=4)
 _open: st.SearchStrategy[Command] = st.one_of(
     *(
         st.builds(
-            ClaimVolumeV3,
+            ClaimVolume,
             st.just("default"),
             st.just("v"),
             _ids,
@@ -166,7 +163,7 @@ def test_the_mode_in_use_is_one_of_the_capabilities_and_stays_while_others_hold_
         holders = {claim.allocation_id for claim in claims_of(before)} & {
             claim.allocation_id for claim in claims_of(after)
         }
-        if holders - {command.allocation_id if isinstance(command, ClaimVolumeV3) else ""}:
+        if holders - {command.allocation_id if isinstance(command, ClaimVolume) else ""}:
             assert used == Capability(before.access_mode, before.attachment_mode)
 
 
@@ -209,11 +206,11 @@ def test_no_claim_gets_stuck_once_its_node_is_gone_and_nothing_runs(mode: str, c
 
 PLACES = {row.id: row.node_id for row in ALLOCATIONS}
 _in_one_namespace = st.one_of(
-    st.builds(ClaimVolumeV3, st.sampled_from(("default", "other")), st.just("v"), _ids, st.sampled_from((READ, WRITE))),
-    st.builds(ClaimVolumeV2, st.sampled_from(("default", "other")), st.just("v"), _ids, st.sampled_from((READ, WRITE))),
+    st.builds(ClaimVolume, st.sampled_from(("default", "other")), st.just("v"), _ids, st.sampled_from((READ, WRITE))),
+    st.builds(ClaimVolume, st.sampled_from(("default", "other")), st.just("v"), _ids, st.sampled_from((READ, WRITE))),
     st.builds(ReleaseClaim, st.sampled_from(("default", "other")), st.just("v"), _ids, st.integers(0, 3)),
     st.builds(
-        lambda id, status, namespace: PutAllocationsV2(
+        lambda id, status, namespace: PutAllocations(
             (allocation(id, node_id=PLACES[id], client_status=status, namespace=namespace),)
         ),
         _ids,
@@ -229,8 +226,8 @@ _in_one_namespace = st.one_of(
 def test_no_claim_is_ever_of_another_namespace_and_no_refusal_moves_a_volume(commands: list[Command]) -> None:
     machine = prepared("multi-node-multi-writer")
     machine.register(volume("v", access_mode="multi-node-multi-writer"), namespace="default")
-    machine.done(PutNamespaceV1("other"))
-    machine.done(RegisterVolumesV1("other", (volume("v", access_mode="multi-node-multi-writer"),)))
+    machine.done(PutNamespace("other"))
+    machine.done(put_volumes("other", (volume("v", access_mode="multi-node-multi-writer"),)))
     for command in commands:
         before = list(machine.state.volumes(VolumeQuery()))
         outcome = machine.do(command)

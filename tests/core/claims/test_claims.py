@@ -9,9 +9,8 @@ import pytest
 from tests.core.claimable import claimable, held, release, set_status, take
 from tests.core.machine import allocation, claim_volume, fingerprint, volume
 from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocationsAnywhere
-from volstore.core.claims.commands import ReleaseClaim
+from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import READ, RELEASE, WRITE, Claim
-from volstore.core.legacy.commands import ClaimVolumeV2, ClaimVolumeV3
 from volstore.core.namespaces.rows import Namespace
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import ACCESS_MODES
@@ -221,10 +220,10 @@ def test_an_allocation_claims_what_is_in_its_own_namespace() -> None:
     told = ': none of this ID is in namespace "default", where the volume is'
     for id in ("other", "never-seen"):
         for mode in (READ, WRITE):
-            outcome = machine.do(ClaimVolumeV2("default", "v", id, mode))
+            outcome = machine.do(ClaimVolume("default", "v", id, mode))
             assert (outcome.status, outcome.text) == (404, f"Unknown allocation: {id}{told}")
     assert machine.volume("v") is before
-    assert machine.do(ClaimVolumeV2("default", "v", "web1", WRITE)).status == 200
+    assert machine.do(ClaimVolume("default", "v", "web1", WRITE)).status == 200
     assert held(machine) == ([], ["web1"], [])
 
 
@@ -243,23 +242,23 @@ def test_a_release_of_nothing_is_refused_and_moves_nothing(id: str, state: int) 
 @pytest.mark.parametrize(
     ("command", "status", "text"),
     [
-        (ClaimVolumeV2("default", "", "web1", READ), 400, "missing volume ID"),
-        (ClaimVolumeV2("default", "none", "web1", READ), 404, "volume not found: none"),
-        (ClaimVolumeV2("default", "v", "", READ), 400, "validation: missing allocation id"),
+        (ClaimVolume("default", "", "web1", READ), 400, "missing volume ID"),
+        (ClaimVolume("default", "none", "web1", READ), 404, "volume not found: none"),
+        (ClaimVolume("default", "v", "", READ), 400, "validation: missing allocation id"),
         (
-            ClaimVolumeV2("default", "v", "web1", RELEASE),
+            ClaimVolume("default", "v", "web1", RELEASE),
             400,
             "validation: a claim is taken to read (0) or to write (1)",
         ),
-        (ClaimVolumeV2("default", "v", "web1", 7), 400, "validation: unknown claim mode 7"),
-        (ClaimVolumeV2("default", "v", "web1", READ, "n2"), 400, 'validation: allocation web1 is on node "n1"'),
+        (ClaimVolume("default", "v", "web1", 7), 400, "validation: unknown claim mode 7"),
+        (ClaimVolume("default", "v", "web1", READ, "n2"), 400, 'validation: allocation web1 is on node "n1"'),
         (ReleaseClaim("default", "none", "web1", 3), 404, "volume not found: none"),
         (ReleaseClaim("default", "v", "web1", 4), 400, "validation: unknown claim state 4"),
         (ReleaseClaim("default", "v", "web1", 3, "n2"), 400, 'validation: allocation web1 is on node "n1"'),
     ],
 )
 def test_input_that_level_two_says_without_sense_is_refused(
-    command: ClaimVolumeV2 | ReleaseClaim, status: int, text: str
+    command: ClaimVolume | ReleaseClaim, status: int, text: str
 ) -> None:
     machine = claimable()
     outcome = machine.do(command)
@@ -271,10 +270,10 @@ def test_a_volume_that_thousands_claim_refuses_as_any_other(mode: str) -> None:
     many = tuple(allocation(f"r{number:04}", node_id="n1") for number in range(300))
     machine = claimable(mode, *many)
     for one in many:
-        machine.done(ClaimVolumeV3("default", "v", one.id, READ))
-    machine.done(ClaimVolumeV3("default", "v", "web1", WRITE))
-    elsewhere = machine.do(ClaimVolumeV3("default", "v", "web3", READ))
-    other_job = machine.do(ClaimVolumeV3("default", "v", "db1", WRITE))
+        machine.done(ClaimVolume("default", "v", one.id, READ))
+    machine.done(ClaimVolume("default", "v", "web1", WRITE))
+    elsewhere = machine.do(ClaimVolume("default", "v", "web3", READ))
+    other_job = machine.do(ClaimVolume("default", "v", "db1", WRITE))
     words = "takes writers of one job at a time" if mode == "single-node-writer" else "takes one writer"
     assert other_job.text.startswith(f"volume max claim reached: {mode} {words}: claimed by ")
     if mode == "single-node-writer":

@@ -18,14 +18,15 @@ from tests.core.attachments.sharing import (
     restored,
     use,
 )
-from tests.core.machine import allocation, drain_node, fingerprint, node, put_managed_node
+from tests.core.backups.helpers import tell
+from tests.core.machine import allocation, drain_node, fingerprint, node, put_managed_node, set_device
 from volstore.core.attachments.commands import FenceNode
+from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.reasons import reason_of_conflict
 from volstore.core.claims.rows import READ, WRITE
 from volstore.core.failover.commands import SetFailover
-from volstore.core.legacy.commands import PutFenceDevice
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.nodes.rows import NodeInfo
 from volstore.core.standbys.commands import JoinQueue
@@ -78,6 +79,7 @@ def restore_forgets_holder(machine):
     backup = b"".join(machine.fsm.capture().chunks())
     assert use(machine, "v", "web-m1") == ""
     restored(machine, backup)
+    tell(machine, "m1", UnexpectedMount("/x", "p", "ext", "web-m1"))
 
 
 def restore(machine):
@@ -134,7 +136,7 @@ TABLE = [
         FAILING_OVER,
         [WRITER],
         has("web-m1"),
-        PutFenceDevice("m2", "fence_ipmilan", {"ip": "bmc-2"}),
+        set_device("m2", "fence_ipmilan", {"ip": "bmc-2"}),
         SetFailover("default", "v", "automatic"),
         SetNodeStatus("m1", "down"),
         older=TAKEN,

@@ -5,18 +5,15 @@ from itertools import product
 import pytest
 
 from tests.core.attachments.sharing import MANAGED, disk, fleet, release, report
-from tests.core.machine import allocation, machine_with_plugin, volume
+from tests.core.machine import allocation, machine_with_plugin, set_device, volume
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.backups.commands import NoteRecovery
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume, check_use
 from volstore.core.claims.rows import READ, WRITE
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover.commands import SetFailover
-from volstore.core.legacy.commands import PutFenceDevice
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.standbys.one_writer import may_still_write
-from volstore.core.store.levels import LEVEL
 from volstore.core.volumes.rows import Capability
 
 AUTOMATIC = "multi-node-multi-writer automatic"
@@ -36,11 +33,10 @@ def site(mode):
     """The volumes v and w are one disk."""
     modes = Capability(mode.split()[0], "file-system")
     machine = fleet(disk("v", modes), disk("w", modes))
-    machine.done(AdoptLevel(LEVEL))
     if mode == AUTOMATIC:
         machine.done(SetFailover("default", "v", "automatic"))
         for id in MANAGED:
-            machine.done(PutFenceDevice(id, "fence_ipmilan", {"ip": id}))
+            machine.done(set_device(id, "fence_ipmilan", {"ip": id}))
     return machine
 
 
@@ -141,7 +137,6 @@ def test_a_node_without_a_node_agent_can_not_use_a_second_name_to_get_around_a_w
 
 def test_an_automatic_volume_has_one_writer_in_a_cluster_without_node_agents():
     machine = machine_with_plugin()
-    machine.done(AdoptLevel(LEVEL))
     machine.report("n2")
     machine.register(volume(access_mode="multi-node-multi-writer"))
     machine.done(PutAllocationsAnywhere((allocation("a1"), allocation("a2", node_id="n2"))))

@@ -11,6 +11,7 @@ from volstore.core.lifecycle.rows import CallResult
 from volstore.core.nodes.commands import ReportNode
 from volstore.core.nodes.rows import ControllerFlags, FullFingerprint, ReportedNode, calls_attribute
 from volstore.core.schedules.commands import RunSchedules
+from volstore.core.store.levels import LEVEL
 from volstore.core.volumes.rows import Volume
 
 
@@ -22,8 +23,8 @@ def create(id, class_name="fast", *, if_missing=False, **fields):
 class Storage(Machine):
     """`faults`: by CSI method, the code with which it fails; None: it doesn't answer."""
 
-    def __init__(self):
-        super().__init__()
+    def __init__(self, level=LEVEL):
+        super().__init__(level)
         self.faults, self.calls, self._ids = {}, [], count(1)
         self.measured().controller(healthy=True)
 

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from tests.core.classes.helpers import minutes, schedule, taken
 from tests.core.classes.storage import Storage
 from tests.problems import of_registry, of_volume
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.lifecycle.commands import ReportCall, TakeSnapshots, WantedSnapshot
 from volstore.core.lifecycle.rows import is_inconsistent
 from volstore.core.schedules.rows import OFF
@@ -19,10 +18,9 @@ from volstore.protocol.plugin_properties import INCONSISTENT
 class Busy(Storage):
     """While `is_busy` is set, the plugin marks each snapshot."""
 
-    def __init__(self, level=levels.INCONSISTENT_SNAPSHOTS):
+    def __init__(self, level=levels.LEVEL):
         self.is_busy = False
-        super().__init__()
-        self.done(AdoptLevel(level))
+        super().__init__(level)
         self.put_class()
         self.create("db")
         self.began = self.state.log_time
@@ -75,13 +73,13 @@ def test_in_any_order_the_three_newest_sound_snapshots_stay_and_the_number_is_bo
         assert len(storage.snapshots()) <= 7
 
 
-@pytest.mark.parametrize("level", [levels.INCONSISTENT_SNAPSHOTS - 1, levels.INCONSISTENT_SNAPSHOTS])
+@pytest.mark.parametrize("level", [levels.INCONSISTENT_SNAPSHOTS - 1, levels.LEVEL])
 def test_the_mark_is_stored_once_all_servers_know_it(level):
     storage = Busy(level)
     storage.is_busy = True
     storage.done(TakeSnapshots("default", (WantedSnapshot("db", "s"),)))
     storage.work()
-    marks = [level == levels.INCONSISTENT_SNAPSHOTS]
+    marks = [level == levels.LEVEL]
     assert [is_inconsistent(row) for row in storage.snapshots()] == marks
     assert [is_inconsistent(row) for row in storage.restored().state.lifecycle.snapshots] == marks
 

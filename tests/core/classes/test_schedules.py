@@ -10,22 +10,25 @@ from tests.core.classes.helpers import minutes, schedule, taken
 from tests.core.classes.storage import Storage, create
 from tests.core.machine import fingerprint, volume
 from tests.problems import of_registry, of_volume, title_of
-from volstore.core.cluster_commands import AdoptLevel
-from volstore.core.legacy.commands import DeleteVolumeV1
-from volstore.core.lifecycle.commands import DeleteSnapshot, TakeSnapshots, WantedSnapshot
+from volstore.core.lifecycle.commands import DeleteSnapshot, DeleteVolume, TakeSnapshots, WantedSnapshot
 from volstore.core.lifecycle.rows import CREATE_VOLUME, CUT_SNAPSHOT, REMOVE_SNAPSHOT
 from volstore.core.schedules.commands import AT_ONCE, RunSchedules, SetSchedule
 from volstore.core.schedules.rows import OFF
 from volstore.core.schedules.running import NEWEST_KEPT
+from volstore.core.store.levels import LEVEL
 
 
-@pytest.fixture
-def storage():
-    made = Storage()
+def with_volume(level=LEVEL):
+    made = Storage(level)
     made.put_class()
     made.create("db")
     made.began = made.state.log_time
     return made
+
+
+@pytest.fixture
+def storage():
+    return with_volume()
 
 
 def problems(storage):
@@ -76,9 +79,9 @@ def test_a_failure_shows_prunes_nothing_and_is_tried_again_soon(storage, cause):
     assert (taken(storage), problems(storage)) == ([30, 60, 185], "")
 
 
-@pytest.mark.parametrize(("level", "left"), [(10, [0, 30, 60, 90, 120]), (11, [60, 90, 120])])
-def test_a_shorter_keep_frees_storage_that_is_too_full_for_a_snapshot(storage, level, left):
-    storage.done(AdoptLevel(level))
+@pytest.mark.parametrize(("level", "left"), [(10, [0, 30, 60, 90, 120]), (LEVEL, [60, 90, 120])])
+def test_a_shorter_keep_frees_storage_that_is_too_full_for_a_snapshot(level, left):
+    storage = with_volume(level)
     schedule(storage, minutes(30, 600))
     storage.run(120 * 60)
     storage.faults[CUT_SNAPSHOT] = "RESOURCE_EXHAUSTED"
@@ -98,7 +101,7 @@ def test_a_snapshot_that_hangs_is_late_and_no_other_piles_up(storage):
     assert "is late" in problems(storage)
     titles = map(title_of, of_registry(storage.state, 0))
     assert "volstore: the snapshot schedule of volume db doesn't work (1 new problem)" in titles
-    assert len(storage.state.lifecycle.unfinished()) == 1
+    assert [one.kind for one in storage.state.lifecycle.unfinished()] == ["snapshot", "clean-up"]
 
 
 def test_a_snapshot_stays_while_a_volume_is_restored_from_it(storage):
@@ -144,7 +147,7 @@ def test_a_class_gives_its_schedule_to_volumes_without_their_own(storage):
 def test_the_snapshots_of_a_deleted_volume_outlast_the_schedule_of_its_successor(storage):
     schedule(storage, minutes(1, 1))
     storage.run()
-    storage.done(DeleteVolumeV1("default", "db"))
+    storage.done(DeleteVolume("default", "db", despite_snapshots=True))
     storage.run(60)
     assert not storage.state.schedules
     storage.create("db")

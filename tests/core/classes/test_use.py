@@ -8,10 +8,8 @@ from volstore.core.acl.commands import PutAclPolicy
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import Caller
 from volstore.core.classes.commands import DeleteClass
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.commands import may
-from volstore.core.legacy.commands import DeleteVolumeV1
-from volstore.core.lifecycle.commands import ExpandVolume, TakeSnapshots, WantedSnapshot
+from volstore.core.lifecycle.commands import DeleteVolume, ExpandVolume, TakeSnapshots, WantedSnapshot
 from volstore.core.lifecycle.rows import Root
 from volstore.core.namespaces.commands import PutNamespace
 from volstore.core.volumes.commands import DeregisterVolume
@@ -35,9 +33,10 @@ def test_a_volume_keeps_the_copy_that_it_got_of_its_class(storage):
     assert (volume.name, volume.plugin_id, volume.capacity) == ("db", "p", GIB)
     assert (volume.parameters, volume.secrets) == ({"a": "b"}, {"key": "hush"})
     assert volume.mount_options == MountOptions("ext4", ("noatime",))
-    storage.put_class(parameters={"a": "c"})
-    assert storage.volume("db") == volume
     assert storage.state.lifecycle.disk_of(volume).root == Root("data", owner="999")
+    storage.put_class(parameters={"a": "c"}, owner="70")
+    assert storage.volume("db") == volume
+    assert storage.state.lifecycle.disk_of(volume).root == Root("data", owner="70"), "only the disk's facts follow"
 
 
 def test_a_block_device_has_no_root(storage):
@@ -104,7 +103,7 @@ def test_a_class_with_volumes_stays_and_keeps_its_plugin(storage):
 def test_a_node_deletes_only_where_it_may_mount_and_the_class_allows_it(storage):
     def allowed(id):
         rights = rights_of(storage.state, Caller(node_secret_hash=b"n1"), 0)
-        return may(storage.state, rights, DeleteVolumeV1("default", id))
+        return may(storage.state, rights, DeleteVolume("default", id, despite_snapshots=True))
 
     storage.put_class("scratch", delete_on_remove=True)
     storage.create("db")
@@ -128,6 +127,5 @@ def test_a_node_deletes_only_where_it_may_mount_and_the_class_allows_it(storage)
     ],
 )
 def test_a_mount_flag_counts_as_a_secret_unless_it_is_known_to_be_harmless(storage, flags, serves):
-    storage.done(AdoptLevel(10))
     assert storage.put_class("share", mount_options=MountOptions(mount_flags=flags)).status == 200
     assert storage.state.classes.get("share").namespaces == (serves,)

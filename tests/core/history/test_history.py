@@ -15,7 +15,7 @@ from tests.core.machine import SECOND, Machine, allocation, machine_with_plugin,
 from tests.core.steps import Step, new_fsm, perform, sequences
 from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.core.claims.allocation_commands import PutAllocations, PutAllocationsAnywhere
-from volstore.core.claims.commands import ReleaseClaim, SweepClaims
+from volstore.core.claims.commands import ClaimVolume, ReleaseClaim, SweepClaims
 from volstore.core.codec import Stamped
 from volstore.core.commands import Command
 from volstore.core.fsm import Fsm
@@ -34,9 +34,8 @@ from volstore.core.history.commands import BoundHistory
 from volstore.core.history.reading import Forgotten, as_of, changes_of, index_at
 from volstore.core.history.recorder import Recorder
 from volstore.core.history.table import HistoryBounds
-from volstore.core.legacy.commands import ClaimVolumeV3, RegisterVolumesV2
 from volstore.core.nodes.commands import DeleteNode
-from volstore.core.volumes.commands import DeregisterVolume
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 
@@ -140,7 +139,7 @@ def recorded(fsm: Fsm, key: Key, index: int) -> bool:
 
 
 def merged(machine: Machine, *ids: str, **fields: object) -> None:
-    machine.done(RegisterVolumesV2(tuple(volume(id, **fields) for id in ids)))
+    machine.done(RegisterVolumes(tuple(volume(id, **fields) for id in ids)))
 
 
 def causes(machine: Machine, id: str = "v") -> list[int]:
@@ -151,8 +150,8 @@ def test_it_tells_why_a_claim_ended() -> None:
     machine = machine_with_plugin()
     machine.done(PutAllocationsAnywhere((allocation("a1"), allocation("a2"))))
     merged(machine, "v", access_mode="multi-node-multi-writer")
-    machine.done(ClaimVolumeV3("default", "v", "a1", 1))
-    machine.done(ClaimVolumeV3("default", "v", "a2", 0))
+    machine.done(ClaimVolume("default", "v", "a1", 1))
+    machine.done(ClaimVolume("default", "v", "a2", 0))
     machine.done(PutAllocations((allocation("a1", client_status="complete"),)))
     machine.done(DeleteNode("n1"))
     assert causes(machine) == [REQUEST, REQUEST, REQUEST, ALLOCATION_ENDED, NODE_GONE, PLUGIN_LOST]
@@ -192,7 +191,7 @@ def test_a_volume_whose_changes_were_all_dropped_is_not_denied() -> None:
     fsm = machine_with_plugin().fsm
     commands: tuple[Command, ...] = (
         BoundHistory(HistoryBounds(changes=1, total=1)),
-        RegisterVolumesV2((volume("v"), volume("w"))),
+        RegisterVolumes((volume("v"), volume("w"))),
         DeregisterVolume("default", "v"),
         DeregisterVolume("default", "w"),
     )
@@ -207,10 +206,10 @@ def test_a_dropped_life_of_a_volume_that_came_back_is_not_denied() -> None:
     fsm = machine_with_plugin().fsm
     commands: tuple[Command, ...] = (
         BoundHistory(HistoryBounds(changes=1, total=1)),
-        RegisterVolumesV2((volume("v"), volume("w"))),
+        RegisterVolumes((volume("v"), volume("w"))),
         DeregisterVolume("default", "v"),
         DeregisterVolume("default", "w"),
-        RegisterVolumesV2((volume("v"),)),
+        RegisterVolumes((volume("v"),)),
     )
     for second, command in enumerate(commands, 1_700_000_000):
         perform(fsm, Stamped(second * SECOND, command))
@@ -319,7 +318,7 @@ def test_a_change_takes_less_than_200_bytes_on_average() -> None:
         id = f"volume-{number:06}"
         merged(machine, id)
         for _ in range(4):
-            machine.done(ClaimVolumeV3("default", id, long(number), 1))
+            machine.done(ClaimVolume("default", id, long(number), 1))
             machine.done(ReleaseClaim("default", id, long(number), 3))
         merged(machine, id, context={"rotated": "yes"})
     kept = machine.state.recorder.table

@@ -4,8 +4,8 @@ import msgspec
 import pytest
 from structlog.testing import capture_logs
 
-from tests.core import failover
 from tests.core.attachments.helpers import report
+from tests.core.history.helpers import told
 from tests.core.machine import allocation
 from tests.core.replicas.cluster import ask, held
 from tests.core.standbys import KEY, claim, fleet, leave, running, takes, tell
@@ -15,9 +15,8 @@ from volstore.cli.history import in_words
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ReleaseClaim
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.history import failures, incidents
-from volstore.core.history.incidents import failovers_since, incidents_of
+from volstore.core.history.incidents import failovers_since
 from volstore.core.history.reading import as_of
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.nodes.removal import RemoveLostNode
@@ -32,13 +31,7 @@ from volstore.server.leader.incident_log import log_incidents
 
 @pytest.fixture
 def machine():
-    made = running()
-    made.done(AdoptLevel(12))
-    return made
-
-
-def told(machine):
-    return list(incidents_of(machine.state, KEY, 0))[::-1]
+    return running()
 
 
 def kinds(machine):
@@ -101,18 +94,9 @@ def test_a_dead_host_shows_at_the_volumes_whose_copy_or_standby_it_had(machine):
         assert down.text.endswith(f"which had {what}, went down")
 
 
-def test_an_earlier_level_stores_no_failure_and_its_fence_is_still_a_failover():
-    machine = failover.begun()
-    failover.answer(machine)
-    machine.done(claim("b"))
-    (moved,) = told(machine)
-    assert moved.text.endswith("was switched off by its fence device")
-
-
 @pytest.mark.parametrize("successor", "ab")
 def test_a_failed_service_fails_over_only_if_it_changes_its_host(successor):
     machine = running(queued="a" if successor == "a" else "ab")
-    machine.done(AdoptLevel(12))
     tell(machine, "a", events.FAILED, "its command exited with 1")
     leave(machine, "a")
     takes(machine, successor)
@@ -123,7 +107,6 @@ def test_a_failed_service_fails_over_only_if_it_changes_its_host(successor):
 @pytest.mark.parametrize("releases_first", [True, False])
 def test_a_host_that_is_back_from_a_crash_before_it_was_missed(releases_first):
     machine, hold = fleet(), f"a{HOLD_SUFFIX}"
-    machine.done(AdoptLevel(12))
     machine.done(PutAllocationsAnywhere((allocation(hold, node_id="a"),)))
     machine.done(claim(hold))
     report(machine, "a", hold, staged=True)
@@ -176,7 +159,6 @@ def test_a_host_that_dies_during_a_move_makes_a_failover_and_the_next_stop_does_
 def test_a_backup_that_keeps_failing_is_recorded_once_a_day(monkeypatch):
     monkeypatch.setattr(failures, "_DAY", 300)
     fleet = SavingFleet()
-    fleet.done(AdoptLevel(12))
     fleet.create()
     fleet.set_up()
     for seconds, is_away, entries in ((1, True, 1), (1, True, 1), (300, True, 2), (1, False, 2), (1, True, 3)):

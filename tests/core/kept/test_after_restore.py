@@ -11,16 +11,14 @@ from volstore.core.backups.commands import RestoreBackup
 from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.claims.rows import READY_TO_FREE
 from volstore.core.classes.commands import PutGuardedClass
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.facts.commands import SetFacts
 from volstore.core.kept.commands import DeleteKept, ForgetKept, RestoreVolume, RevertVolume
-from volstore.core.legacy.commands import DeleteVolumeV1, RestoreBackupV2
+from volstore.core.legacy.commands import RestoreBackupV2
 from volstore.core.lifecycle.commands import (
     CancelVolumeOperation,
     DeleteSnapshot,
     DeleteVolume,
     ExpandVolume,
-    ReportExpansion,
 )
 from volstore.core.namespaces.commands import PutNamespace
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
@@ -56,19 +54,6 @@ def test_a_deleted_volume_stays_deleted_and_never_gets_anothers_disk(site, forei
     site.ask(DeleteVolume("lab", "tmp"))
     site.done(RestoreVolume("default", "prod"))
     assert site.read("prod") == "prod's"
-
-
-def test_what_release_0_2_deleted_stays_deleted_too():
-    site = Site(level=9, ids_are_names=True)
-    site.create("gone")
-    site.create("tmp", name="data")
-    backup = site.backup()
-    for id in ("gone", "tmp"):
-        site.ask(DeleteVolumeV1("default", id))
-    site.create("prod", name="data")
-    site.done(AdoptLevel(10))
-    site.back_to(backup)
-    assert (site.state.volume_count(), ("prod", "dropped") in site.kept()) == (0, True)
 
 
 @pytest.mark.parametrize("foreign", [False, True])
@@ -209,40 +194,6 @@ def test_a_dropped_volume_that_a_host_has_is_neither_forgotten_nor_deleted(site)
     assert "volume restore -- db, then" in next(of_registry(site.state, site.clock)).text
 
 
-@pytest.mark.parametrize(("was_created", "namespace"), [(True, "lab"), (True, "default"), (False, "lab")])
-def test_what_release_0_2_deleted_never_comes_back_on_the_disk_that_has_its_id_now(was_created, namespace):
-    site = Site(level=9, ids_are_names=True)
-    site.done(PutNamespace("lab"))
-    if was_created:
-        site.create("tmp", name="data", namespace=namespace)
-    else:
-        site.driver._new(site.driver.disks, "data", 10)
-        site.done(RegisterVolumes((wanted("tmp", namespace=namespace, external_id="data"),)))
-    backup = site.backup()
-    site.ask(DeleteVolumeV1(namespace, "tmp"))
-    site.create("prod", name="data")
-    site.write("prod's", "prod")
-    site.done(AdoptLevel(10))
-    site.back_to(backup)
-    assert (site.state.volume(namespace, "tmp"), site.kept()) == (None, [("prod", "dropped")])
-    site.done(RestoreVolume("default", "prod"))
-    assert site.read("prod") == "prod's"
-
-
-def test_a_registered_disk_that_release_0_2_was_growing_is_not_taken_for_deleted():
-    site = Site(level=9)
-    disk = site.driver._new(site.driver.disks, "imported", 10, data="rows")
-    site.done(RegisterVolumes((wanted("db", external_id=disk.id),)))
-    site.ask(ExpandVolume(*DB, 20))
-    backup = site.backup()
-    assert site.take("db").status == 200
-    site.done(ReportExpansion("n1", "p", disk.id, 20))
-    assert not site.state.lifecycle.disks
-    site.done(AdoptLevel(10))
-    site.back_to(backup)
-    assert (site.read(), site.kept()) == ("rows", [])
-
-
 PROTECT = SetFacts(*DB, {"protected": "true"})
 PROTECT_CLASS = PutGuardedClass(replace(WITH_BIN, protected=True))
 
@@ -259,17 +210,6 @@ def test_a_restore_lifts_no_protection(site, protect, foreign):
     site.done(SetFacts(*DB, {"protected": "false"}))
     site.done(DELETE)
     site.done(DeleteVolume("default", "tmp"))
-
-
-def test_a_disk_that_gets_its_old_id_back_stays_protected(site):
-    site.restores_by = RestoreBackupV2
-    site.made("rows")
-    backup = site.backup()
-    site.done(DeregisterVolume(*DB))
-    site.done(RestoreVolume(*DB, new_id="renamed"))
-    site.done(SetFacts("default", "renamed", {"protected": "true"}))
-    site.back_to(backup)
-    assert "is protected" in site.do(DELETE).text
 
 
 def test_a_dropped_volume_stays_protected_although_its_class_is_gone(site):

@@ -3,12 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.core.kept.conftest import DAILY, HOUR, WITH_BIN, Site
+from tests.core.kept.conftest import DAILY, HOUR, WITH_BIN
 from tests.core.lifecycle.fleet import wanted
 from tests.problems import of_registry
 from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.commands import NoteRecovery
-from volstore.core.classes.commands import DeleteClass, PutGuardedClass
+from volstore.core.classes.commands import PutGuardedClass
 from volstore.core.classes.use import class_of
 from volstore.core.commands import quota_refusal
 from volstore.core.facts.commands import SetFacts
@@ -21,7 +21,7 @@ from volstore.core.lifecycle.commands import (
     DeleteVolume,
     ExpandVolume,
 )
-from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
+from volstore.core.namespaces.commands import PutNamespace
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.volumes.rows import Volume
 from volstore.protocol import refusals
@@ -104,18 +104,6 @@ def test_the_bin_destroys_no_disk_that_something_holds(site, holder):
         site.done(NoteRecovery())
     site.wait(2 * HOUR)
     assert site.data_at_the_driver() == ["rows"]
-
-
-def test_at_level_10_the_bin_keeps_its_class_and_its_namespace():
-    site = Site(level=10)
-    site.done(PutNamespace("lab"))
-    site.made("rows", namespace="lab")
-    site.done(DeleteVolume("lab", "db"))
-    for delete in (DeleteClass("fast"), DeleteNamespace("lab")):
-        assert "in the bin" in site.do(delete).text
-    site.ask(EmptyBin("lab", "db"))
-    site.done(DeleteClass("fast"))
-    site.done(DeleteNamespace("lab"))
 
 
 @pytest.mark.parametrize("class_name", ["plain", "fast"])

@@ -3,7 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.core.kept.conftest import HOUR, WITH_BIN, Site
+from tests.core.kept.conftest import WITH_BIN, Site
+from tests.core.kept.helpers import on_share
 from tests.core.lifecycle.fleet import wanted
 from volstore.api.volumes.snapshot_survival import snapshots_survive
 from volstore.core.classes.commands import PutGuardedClass
@@ -13,11 +14,10 @@ from volstore.core.lifecycle.commands import (
     CancelVolumeOperation,
     CreateVolumes,
     DeleteVolume,
-    ForgetSnapshot,
     TakeSnapshots,
     WantedSnapshot,
 )
-from volstore.core.lifecycle.disks import names
+from volstore.core.store.levels import LEVEL
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.volumes.rows import Volume
 
@@ -25,33 +25,18 @@ DB = "default", "db"
 REVERT = RevertVolume(*DB, "monday", snapshots_survive=True)
 
 
-def on_share(directory):
-    return {"server": "nas", "share": "/export", "subDir": directory}
-
-
 @pytest.mark.parametrize("parameters", [on_share("apps"), {"path": "/buckets/db"}, {"volumeName": "db"}])
-@pytest.mark.parametrize("origin", ["registered", "level 9", "level 10"])
+@pytest.mark.parametrize("origin", ["registered", "level 9", "created"])
 def test_no_revert_puts_the_new_disk_into_the_place_of_the_old_one(origin, parameters):
-    site = Site(level=9 if origin == "level 9" else 10)
+    site = Site(level=9 if origin == "level 9" else LEVEL)
     if origin == "registered":
         disk = site.driver._new(site.driver.disks, "imported", 10)
         site.done(RegisterVolumes((wanted("db", external_id=disk.id, parameters=parameters),)))
     else:
         site.create("db", parameters=parameters)
-    site.done(AdoptLevel(10))
+    site.done(AdoptLevel(LEVEL))
     site.snapshot("monday")
     assert "can't be reverted" in site.do(REVERT).text
-
-
-def test_a_revert_works_if_each_disk_has_a_directory_of_its_own():
-    site = Site(level=9)
-    site.create("db", parameters=on_share("${pv.metadata.name}"))
-    site.write("rows")
-    site.done(AdoptLevel(10))
-    site.snapshot("monday")
-    site.ask(REVERT)
-    site.wait(25 * HOUR)
-    assert site.data_at_the_driver() == ["rows"]
 
 
 def test_a_first_use_never_gets_the_directory_that_the_bin_will_erase():
@@ -61,47 +46,6 @@ def test_a_first_use_never_gets_the_directory_that_the_bin_will_erase():
     site.made("other's", "other")
     site.done(DeleteVolume(*DB))
     assert "would erase both" in site.first_use().text
-
-
-@pytest.mark.parametrize("by_backup", [False, True])
-@pytest.mark.parametrize("directory", ["apps", "${pvc.metadata.name}", "${pv.metadata.name}"])
-def test_files_that_release_0_2_put_into_one_directory_delete_neither(directory, by_backup):
-    site = Site(level=9)
-    for id in ("db", "web"):
-        site.create(id, parameters=on_share(directory))
-    if by_backup:
-        backup, site = site.backup(), site.rebuilt()
-        site.back_to(backup, foreign=True)
-    site.done(AdoptLevel(10))
-    assert "lies in the same directory" in site.do(DeleteVolume(*DB)).text
-
-
-def test_no_create_reaches_into_a_directory_of_release_0_2():
-    site = Site(level=9)
-    site.create("db", parameters=on_share("apps/db"))
-    site.create("web", parameters=on_share(""))
-    running = site.begun(CreateVolumes((wanted("late", parameters=on_share("late")),)))
-    site.done(AdoptLevel(10))
-    site.work()
-    assert site.operation(running).state == "done"
-    for directory in ("apps", "apps/db", "web", "late"):
-        assert "would erase both" in site.do(CreateVolumes((wanted("new", parameters=on_share(directory)),))).text
-    site.ask(DeleteVolume(*DB))
-    assert site.driver.names() == ["late", "web"]
-
-
-def test_a_delete_spares_the_snapshot_that_release_0_2_put_into_its_directory(monkeypatch):
-    site = Site(level=9, one_space=True)
-    monkeypatch.setattr(names, "ONE_DIRECTORY", (site.state.plugin_row("p").provider,))
-    site.create("web")
-    site.snapshot("db", "web")
-    site.create("db")
-    site.done(AdoptLevel(10))
-    assert "would delete both" in site.do(DeleteVolume(*DB, despite_snapshots=True)).text
-    (snapshot,) = site.state.lifecycle.snapshots
-    site.done(ForgetSnapshot("default", "p", snapshot.id))
-    site.ask(DeleteVolume(*DB))
-    assert site.driver.names() == ["web"]
 
 
 @pytest.mark.parametrize(

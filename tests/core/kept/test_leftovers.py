@@ -19,11 +19,12 @@ from volstore.core.lifecycle.guards import KNOWS_ROOTS
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.room import further_advice
+from volstore.core.store.levels import LEVEL
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.volumes.rows import MountOptions, Volume
 
 DB = "default", "db"
-BY_LEVEL = pytest.mark.parametrize(("level", "status"), [(10, 409), (11, 200)])
+BY_LEVEL = pytest.mark.parametrize(("level", "status"), [(10, 409), (LEVEL, 200)])
 
 
 @BY_LEVEL
@@ -59,9 +60,9 @@ def test_a_new_namespace_has_its_names(level, status):
     ("level", "flag", "serves"),
     [
         (10, "x-systemd.device-timeout=30", "default"),
-        (11, "x-systemd.device-timeout=30,X-mount.mkdir=0750", "*"),
-        (11, "x-systemd.device-timeout=30,password=hush", "default"),
-        (11, "x-unknown=hush", "default"),
+        (LEVEL, "x-systemd.device-timeout=30,X-mount.mkdir=0750", "*"),
+        (LEVEL, "x-systemd.device-timeout=30,password=hush", "default"),
+        (LEVEL, "x-unknown=hush", "default"),
     ],
 )
 def test_a_harmless_flag_is_no_secret(level, flag, serves):
@@ -70,7 +71,7 @@ def test_a_harmless_flag_is_no_secret(level, flag, serves):
     assert site.state.classes.get("fast").namespaces == (serves,)
 
 
-@pytest.mark.parametrize(("level", "status"), [(10, 200), (11, 409)])
+@pytest.mark.parametrize(("level", "status"), [(10, 200), (LEVEL, 409)])
 def test_protection_comes_too_late_for_a_revert(level, status):
     site = Site(level=level)
     site.made("rows")
@@ -89,7 +90,7 @@ def test_a_volume_file_brings_its_protection_too_late_as_well(site, verb, begun)
     assert site.do(RegisterWithFacts(verb((given,)), {DB: {"protected": "true"}})).status == 409
 
 
-@pytest.mark.parametrize("level", [10, 11])
+@pytest.mark.parametrize("level", [10, LEVEL])
 def test_a_delete_call_marks_the_disk_as_damaged(level):
     site = Site(level=level)
     site.made("rows")
@@ -99,7 +100,7 @@ def test_a_delete_call_marks_the_disk_as_damaged(level):
     site.fail(operation, "INTERNAL")
     site.done(CancelVolumeOperation(operation))
     (row,) = site.restored().state.kept
-    assert isinstance(row, DamagedVolume) == (level == 11)
+    assert isinstance(row, DamagedVolume) == (level == LEVEL)
     site.done(RestoreVolume(*DB))
 
 

@@ -4,12 +4,10 @@ from tests.core.kept.conftest import Site
 from tests.core.lifecycle.fleet import wanted
 from tests.core.machine import Machine, fingerprint
 from volstore.core.attachments.rows import UnexpectedMount
-from volstore.core.classes.commands import PutClass
-from volstore.core.classes.rows import VolumeClass
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.facts.commands import SetFacts
 from volstore.core.facts.values import own_facts
 from volstore.core.kept.commands import DeleteKept, ForgetKept, RestoreVolume
+from volstore.core.lifecycle.actions.first_use import CreateAtFirstUse
 from volstore.core.lifecycle.commands import CreateVolumes, DeleteVolume
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
@@ -86,37 +84,6 @@ def test_a_kept_volume_outlasts_its_namespace(site):
     assert site.read(namespace="lab") == "rows"
 
 
-def test_disks_that_release_0_2_left_behind_are_kept_from_the_upgrade_on():
-    site = Site(level=9)
-    site.made("rows", class_name="plain")
-    site.done(DeregisterVolume(*DB))
-    assert site.kept() == []
-    site.done(AdoptLevel(10))
-    assert site.first_use(class_name="plain").status == 409
-    site.done(RestoreVolume(*DB))
-    assert site.read() == "rows"
-
-
-def test_of_the_disks_that_release_0_2_left_under_one_name_the_last_comes_back():
-    site = Site(level=9)
-    for number in range(1, 11):  # "id-10" sorts before "id-9"
-        site.made(f"life {number}", class_name="plain")
-        site.done(DeregisterVolume(*DB))
-    site.done(AdoptLevel(10))
-    site.done(RestoreVolume(*DB))
-    assert site.read() == "life 10"
-
-
-def test_a_disk_of_release_0_2_whose_history_is_gone_comes_back_on_its_own_host():
-    site = Site(level=9, local=True)
-    site.done(PutClass(VolumeClass(name="plain", plugin_id="p", default_size=10, parameters={"long": "x" * 9000})))
-    volume = site.made("rows", class_name="plain")  # the history stores no row of that size
-    site.done(DeregisterVolume(*DB))
-    site.done(AdoptLevel(10))
-    site.done(RestoreVolume(*DB))
-    assert (site.volume("db").context, site.volume("db").topologies, site.read()) == ({}, volume.topologies, "rows")
-
-
 def test_a_file_that_gets_another_disk_than_the_kept_one_is_refused():
     site = Site()
     site.create("db", parameters={"share": "/old"})
@@ -132,7 +99,6 @@ def test_a_file_that_gets_another_disk_than_the_kept_one_is_refused():
 
 def test_a_registry_without_node_agents_keeps_nothing():
     machine = Machine()
-    machine.done(AdoptLevel(10))
     machine.report("n1", node_plugins={"p": fingerprint()})
     machine.done(RegisterVolumes((wanted("db", external_id="x"),)))
     machine.done(DeregisterVolume(*DB))
@@ -157,3 +123,8 @@ def test_a_rebuilt_cluster_creates_nothing_at_first_use_while_a_host_may_have_th
     assert disk in rebuilt.do(CreateVolumes((Volume("db"),), classes={DB: "fast"})).text
     rebuilt.done(RegisterVolumes((wanted("db", external_id=disk),)))
     assert (rebuilt.first_use("new").status, rebuilt.read()) == (200, "rows")
+
+
+def test_a_clone_of_a_volume_without_a_disk_is_no_empty_volume(site):
+    site.done(RegisterVolumes((wanted("db", external_id=""),)))
+    assert "no disk to clone" in site.do(CreateAtFirstUse("default", "copy", class_name="plain", clone="db")).text

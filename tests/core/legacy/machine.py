@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from tests.core import machine as current
+from tests.core.backups.helpers import stage
 from tests.core.machine import allocation, node, volume
 from volstore.core.claims.rows import READ, READY_TO_FREE, RELEASE
-from volstore.core.legacy.commands import ClaimVolumeV1, PutAllocationsV1, PutNode, RegisterVolumesV1
+from volstore.core.legacy.commands import ClaimVolumeV1, PutAllocationsV1, PutNode, RegisterVolumesV1, RestoreBackupV2
 
 
 class Machine(current.Machine):
+    def __init__(self, level=1):
+        super().__init__(level)
+
     def register(self, *volumes, namespace="default"):
         return self.do(RegisterVolumesV1(namespace, volumes))
 
@@ -20,6 +24,12 @@ def machine_with_plugin():
     machine = Machine()
     machine.done(PutNode(node()))
     return machine
+
+
+def restored(machine, backup):
+    """Restore as level 10 does: the backup replaces the whole state."""
+    stage(machine, backup)
+    machine.done(RestoreBackupV2("r"))
 
 
 def claimable(mode="multi-node-multi-writer", *more):

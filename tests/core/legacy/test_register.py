@@ -91,3 +91,16 @@ def test_modes_and_capabilities_are_made_of_each_other(
     assert machine.register(given).status == 200
     stored = machine.volume("v")
     assert ((stored.access_mode, stored.attachment_mode), stored.requested_capabilities) == (modes, capabilities)
+
+
+@pytest.mark.parametrize(
+    ("changes", "text"),
+    [
+        ({"access_mode": "single-node-multi-writer"}, "multi-node-single-writer, multi-node-multi-writer"),
+        ({"capacity": -5}, "Capacity is -5: it is a number of bytes, at least 0"),
+        ({"requested_capacity_min": 2, "requested_capacity_max": 1}, "Min 2 is greater than RequestedCapacityMax 1"),
+    ],
+)
+def test_a_malformed_volume_is_refused_in_the_words_of_level_1(changes, text):
+    outcome = machine_with_plugin().register(volume(**changes))
+    assert (outcome.status, outcome.text.endswith(text)) == (400, True)

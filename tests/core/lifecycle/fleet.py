@@ -13,7 +13,6 @@ from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestoreP
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import WRITE
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.lifecycle.commands import CreateVolumes, ReportCall
 from volstore.core.lifecycle.rows import ASSIGNED
 from volstore.core.nodes.commands import ReportNode
@@ -45,12 +44,12 @@ class Fleet(Machine):
     """`local`: each node's driver keeps disks on its own host. Otherwise they share one storage."""
 
     def __init__(self, *, local=False, calls=4, level=LEVEL, **quirks):
-        super().__init__()
+        super().__init__(level)
         self.calls = calls
         shared = Driver(**quirks)
         self.drivers = {id: Driver({"host": id}, prefix=id, **quirks) if local else shared for id in NODES}
         self.driver = self.drivers["n1"]
-        self.measured().done(AdoptLevel(level))
+        self.measured()
         for id in NODES:
             self.up(id)
 

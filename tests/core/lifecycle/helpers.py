@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from tests.core.lifecycle.fleet import wanted
 from tests.problems import of_registry
-from volstore.core.legacy.commands import DeleteVolumeV1
-from volstore.core.lifecycle.commands import CreateVolumes, TakeSnapshots, WantedSnapshot
+from volstore.core.lifecycle.commands import CreateVolumes, DeleteVolume, TakeSnapshots, WantedSnapshot
+from volstore.core.volumes.rows import Volume
 
-CREATE, DELETE = CreateVolumes((wanted(),)), DeleteVolumeV1("default", "v")
+CREATE, DELETE = CreateVolumes((wanted(),)), DeleteVolume("default", "v", despite_snapshots=True)
 SNAPSHOT = TakeSnapshots("default", (WantedSnapshot("v", "s"),))
 
 
@@ -18,3 +18,16 @@ def refusal(outcome):
 
 def problems(fleet):
     return [one.kind for one in of_registry(fleet.state, fleet.clock)]
+
+
+BY_NAME = "${pvc.metadata.namespace}/${pvc.metadata.name}"
+
+
+def of_class(id="v", **fields):
+    return CreateVolumes((Volume(id, **fields),), classes={("default", id): "fast"})
+
+
+def finish(fleet, command, seconds=0):
+    id = fleet.begun(command)
+    fleet.work(seconds)
+    return fleet.operation(id)

@@ -5,7 +5,6 @@ import pytest
 from tests.core.lifecycle.fleet import Fleet
 from volstore.api.lifecycle.operations import named_view
 from volstore.api.lifecycle.work import assigned, result_of
-from volstore.core.legacy.commands import BeginJob
 from volstore.core.lifecycle import problems
 from volstore.core.lifecycle.commands import CancelVolumeOperation, DeleteVolume, ExpandVolume, RenewLease, ReportCall
 from volstore.core.lifecycle.queue import operations
@@ -117,8 +116,3 @@ def test_a_job_goes_on_through_a_restore(fleet):
     fleet.restore(backup)
     fleet.done(ReportCall(id, 1, "OK"))
     assert fleet.operation(id).state == "done"
-
-
-@pytest.mark.parametrize("kind", ["count", "backup", "delete"])
-def test_the_retired_command_begins_nothing(fleet, kind):
-    assert fleet.do(BeginJob(kind, "default", "v")).text == f'validation: there is no kind of job named "{kind}"'

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from tests.core.lifecycle.fleet import Fleet, wanted
 from tests.core.lifecycle.helpers import CREATE, DELETE, SNAPSHOT, problems, refusal
+from tests.core.machine import fsm_at
 from tests.problems import of_registry, title_of
 from volstore.api.lifecycle.work import assigned
 from volstore.core.attachments.commands import ReportAttachments
@@ -14,12 +15,12 @@ from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.core.classes.commands import PutClass
 from volstore.core.classes.rows import VolumeClass
-from volstore.core.legacy.commands import DeleteVolumeV1, RestoreBackupV2
 from volstore.core.lifecycle.actions import expanding
 from volstore.core.lifecycle.commands import (
     CancelVolumeOperation,
     CreateVolumes,
     DeleteSnapshot,
+    DeleteVolume,
     ExpandVolume,
     RegisterAndExpand,
     RenewLease,
@@ -32,6 +33,7 @@ from volstore.core.lifecycle.queue import operations, outcomes
 from volstore.core.lifecycle.rows import Root
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.store.levels import LEVEL
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.volumes.rows import Topology, TopologyRequest, Volume
 
@@ -256,7 +258,7 @@ def test_a_disk_that_the_driver_does_not_know_is_deleted(fleet):
     id = fleet.begun(DELETE)
     fleet.fail(id, "NOT_FOUND")
     assert (fleet.state.volume("default", "v"), fleet.begun(DELETE)) == (None, id)
-    assert "volume not found" in refusal(fleet.do(DeleteVolumeV1("default", "w")))
+    assert "volume not found" in refusal(fleet.do(DeleteVolume("default", "w", despite_snapshots=True)))
 
 
 @pytest.mark.parametrize("recovered", [False, True])
@@ -271,8 +273,8 @@ def test_an_old_state_never_repeats_its_delete(fleet, recovered):
         fleet.done(NoteRecovery())
         fleet.done(ConfirmNodes())
     else:
-        fleet.restores_by = RestoreBackupV2
-        fleet.restore(backup)
+        fleet.fsm = fsm_at()
+        fleet.measured().restore(backup, foreign=True)
     assert fleet.operation(id).state == "failed"
     assert "hasn't said yet what it has" in refusal(fleet.do(DELETE))
     fleet.work(3000)
@@ -336,7 +338,7 @@ def test_a_snapshot_outlives_its_volume_with_its_secrets_and_its_namespace(fleet
     fleet.create(namespace="other")
     fleet.done(TakeSnapshots("other", (WantedSnapshot("v", "s", secrets={"once": "only"}),)))
     fleet.work()
-    fleet.done(DeleteVolumeV1("other", "v"))
+    fleet.done(DeleteVolume("other", "v", despite_snapshots=True))
     fleet.work()
     assert "1 snapshots" in refusal(fleet.do(DeleteNamespace("other")))
     (row,) = fleet.state.lifecycle.snapshots
@@ -366,7 +368,7 @@ def test_an_answer_without_an_id_is_an_error(fleet):
     assert (fleet.operation(id).state, fleet.operation(id).code) == ("queued", "INTERNAL")
 
 
-@pytest.mark.parametrize(("level", "leaks"), [(10, 0), (11, 1)])
+@pytest.mark.parametrize(("level", "leaks"), [(10, 0), (LEVEL, 1)])
 def test_a_clean_up_takes_no_disk_of_another_host_for_its_own(level, leaks):
     fleet = Fleet(local=True, ids_are_names=True, level=level)
     id = fleet.begun(CreateVolumes((wanted(),), node_id="n1"))

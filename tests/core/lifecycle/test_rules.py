@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.lifecycle.fleet import Fleet, wanted
-from tests.core.lifecycle.helpers import CREATE, DELETE, SNAPSHOT, problems, refusal
+from tests.core.lifecycle.helpers import BY_NAME, CREATE, DELETE, SNAPSHOT, finish, of_class, problems, refusal
 from tests.core.machine import SECOND
-from volstore.core.classes.commands import PutClass, PutGuardedClass
-from volstore.core.classes.rows import GuardedClass, Schedule, VolumeClass
+from volstore.core.classes.commands import PutGuardedClass
+from volstore.core.classes.rows import GuardedClass, Schedule
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.commands import quota_refusal
 from volstore.core.facts.commands import SetFacts
@@ -30,24 +30,13 @@ from volstore.core.lifecycle.commands import (
 from volstore.core.lifecycle.disks import lives
 from volstore.core.nodes.commands import DeleteNode
 from volstore.core.schedules.commands import RunSchedules, SetSchedule
+from volstore.core.store.levels import LEVEL
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
-from volstore.core.volumes.rows import Topology, Volume
-
-BY_NAME = "${pvc.metadata.namespace}/${pvc.metadata.name}"
+from volstore.core.volumes.rows import Topology
 
 
 def put_class(fleet, **fields):
     fleet.done(PutGuardedClass(GuardedClass(name="fast", plugin_id="p", **fields)))
-
-
-def of_class(id="v", **fields):
-    return CreateVolumes((Volume(id, **fields),), classes={("default", id): "fast"})
-
-
-def finish(fleet, command, seconds=0):
-    id = fleet.begun(command)
-    fleet.work(seconds)
-    return fleet.operation(id)
 
 
 def last_request(fleet, method):
@@ -84,12 +73,12 @@ def test_a_file_keeps_its_plain_name_if_drivers_can_take_it(name, is_kept):
     assert (fleet.driver.names() == [name]) == is_kept
 
 
-@pytest.mark.parametrize("level", [9, 10])
+@pytest.mark.parametrize("level", [9, LEVEL])
 def test_a_volume_that_is_made_again_inherits_no_snapshot(level):
     fleet = Fleet(ids_are_names=True, level=level)
     fleet.create()
     finish(fleet, SNAPSHOT)
-    fleet.done(AdoptLevel(10))
+    fleet.done(AdoptLevel(LEVEL))
     assert lives.snapshots_of(fleet.state, fleet.volume("v")) == snapshots(fleet)
     finish(fleet, DELETE)
     assert lives.snapshots_of(fleet.state, fleet.create()) == []
@@ -180,14 +169,6 @@ def test_a_plain_name_on_a_share_is_never_the_parent_of_other_disks():
     assert [name.partition("-")[0] for name in fleet.driver.names()] == ["a", "plain", "vol"]
     below = wanted("b", parameters=share | {"subDir": "plain/b"})
     assert "directory of volume plain" in refusal(fleet.do(CreateVolumes((below,))))
-
-
-def test_volumes_that_the_release_put_into_one_directory_are_not_deleted():
-    fleet = Fleet(level=9)
-    fleet.done(PutClass(VolumeClass(name="fast", plugin_id="p", parameters={"subDir": BY_NAME})))
-    finish(fleet, of_class("v")), finish(fleet, of_class("w"))
-    fleet.done(AdoptLevel(10))
-    assert "volume w lies in the same directory" in refusal(fleet.do(DELETE))
 
 
 def test_a_copys_clean_up_first_repeats_the_call_as_it_was():

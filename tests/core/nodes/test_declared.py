@@ -1,34 +1,12 @@
 """The servers believe of a plugin what its controllers have declared, and nothing that its name suggests."""
 
 import pytest
-from msgspec.structs import replace
 
-from tests.core.machine import Machine, controller, fingerprint, node, put_node
+from tests.core.nodes.declaring import ALL, VOLUME, ZFS, cluster
 from volstore.api.volumes.snapshot_survival import snapshots_survive
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.joining.storage_class import AddStorageClass
 from volstore.core.lifecycle.disks.sizes import shrink_refusal
-from volstore.core.nodes.rows import reported
-from volstore.core.store import levels
-from volstore.core.volumes.rows import Volume
-from volstore.protocol.plugin_properties import Properties, attribute_prefix, read
-
-ZFS = "zfs.csi.volstore"
-ALL = Properties(keeps_snapshots=True, never_shrinks=True, default_size=4096)
-VOLUME = Volume(id="db", namespace="default", plugin_id="p", external_id="d", provider=ZFS)
-
-
-def cluster(*declarations, provider=ZFS, level=levels.DECLARED_PROPERTIES):
-    machine = Machine()
-    machine.done(AdoptLevel(level))
-    for number, declared in enumerate(declarations):
-        instances = {
-            "controller_plugins": {"p": controller(provider=provider)},
-            "node_plugins": {"p": fingerprint(provider=provider)},
-        }
-        row = replace(reported(node(f"n{number}", **instances)), attributes=declared.texts(attribute_prefix("p")))
-        machine.done(put_node(row))
-    return machine
+from volstore.protocol.plugin_properties import Properties, read
 
 
 @pytest.mark.parametrize(
@@ -40,12 +18,6 @@ def test_a_promise_counts_if_every_controller_has_made_it(declarations, counts):
     assert (shrink_refusal(machine.state, VOLUME, 2**30) is None) == counts
     machine.do(AddStorageClass("p"))
     assert [row.default_size for row in machine.state.classes] == [4096] * counts
-
-
-def test_beside_servers_of_the_release_a_declaration_changes_no_command():
-    machine = cluster(ALL, level=levels.DECLARED_PROPERTIES - 1)
-    assert machine.do(AddStorageClass("p")).status == 409
-    assert shrink_refusal(machine.state, VOLUME, 2**30).status == 409
 
 
 def test_the_plugins_of_the_release_keep_their_promises_although_they_declare_nothing():

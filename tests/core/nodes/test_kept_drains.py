@@ -7,6 +7,7 @@ from tests.core.machine import node
 from volstore.core.nodes import kept_drains
 from volstore.core.nodes.commands import DeleteNode, ReportNode, SetEligibility, SetNodeStatus, SweepNode, UpdateDrain
 from volstore.core.nodes.rows import Drain, reported
+from volstore.core.store.levels import LEVEL
 
 
 def sweep(fleet, id):
@@ -20,7 +21,7 @@ def purge(fleet, id):
 
 
 @pytest.mark.parametrize("remove", [sweep, purge])
-@pytest.mark.parametrize("level", [10, 11])
+@pytest.mark.parametrize("level", [10, LEVEL])
 def test_a_drained_node_comes_back_drained_until_an_operator_ends_that(remove, level):
     fleet = Fleet(level=level)
     fleet.create()

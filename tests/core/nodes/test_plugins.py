@@ -8,7 +8,6 @@ from volstore.core.nodes.rows import plugin_dates
 
 def test_a_new_plugins_dates_survive_a_snapshot() -> None:
     machine = Machine()
-    machine.state.level = 3
     machine.report("n1", node_plugins=next(machine_with_plugin().state.nodes()).node_plugins)
     (made,) = machine.state.plugins()
     assert plugin_dates(made) == (machine.clock, machine.clock)

@@ -11,7 +11,6 @@ from volstore.core.acl.commands import PutAclPolicy
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import Caller
 from volstore.core.attachments.commands import FenceNode
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover.commands import AssignCheckers
 from volstore.core.joining.commands import PutLimitedJoinToken
 from volstore.core.nodes.commands import DeleteNode
@@ -69,7 +68,6 @@ def test_a_node_whose_policy_denies_it_gets_no_fence_passwords():
     machine.done(AssignCheckers("a", ("b",)))
     text = 'node { policy = "deny" }'
     machine.done(PutAclPolicy("node-b", "", text, parse_policy(text)))
-    machine.done(AdoptLevel(10))
     assert fencing_view(machine.state, "b", 0).checks == []
     assert machine.do(AssignCheckers("a", ("b",))).status == 409
 

@@ -3,15 +3,15 @@
 from msgspec.structs import replace
 
 from tests.core.attachments.helpers import report
-from tests.core.machine import Machine, allocation, fingerprint, node
+from tests.core.machine import Machine, allocation, fingerprint, node, volume
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import WRITE
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.joining.storage_class import AddStorageClass
 from volstore.core.lifecycle.commands import CreateVolumes, ReportCall, ReportNewDisk
 from volstore.core.lifecycle.guards import KNOWS_ROOTS
 from volstore.core.lifecycle.rows import ASSIGNED, CREATE_VOLUME, CallResult, NewDisk
+from volstore.core.namespaces.commands import PutNamespace
 from volstore.core.nodes.commands import ReportNode
 from volstore.core.nodes.rows import ControllerFlags, NodeFlags, calls_attribute, reported
 from volstore.core.replicas.commands import AskAboutCopy
@@ -19,11 +19,14 @@ from volstore.core.replicas.demand import orders_for
 from volstore.core.replicas.reports import ReportCopies
 from volstore.core.replicas.rows import POOL_KEY, SeenCopy
 from volstore.core.standbys.commands import JoinQueue
+from volstore.core.standbys.inventories import ReportInventory
+from volstore.core.standbys.rows import Inventory
 from volstore.core.store.levels import LEVEL
+from volstore.core.volumes.commands import RegisterVolumes
 from volstore.core.volumes.rows import Topology, Volume
 from volstore.protocol.backup_jobs import RESTIC_ATTRIBUTE
 from volstore.protocol.plugin_properties import Properties, attribute_prefix
-from volstore.protocol.replicas import FORMATTED, IN_STEP, LET_GO, PROMOTE, STAYS_APART
+from volstore.protocol.replicas import DETACHED, FORMATTED, IN_STEP, LET_GO, PROMOTE, STAYS_APART
 
 KEY, DISK = ("default", "v"), ("p", "ext-v")
 GIB = 2**30
@@ -87,8 +90,7 @@ def sees(machine, node, **fields):
 
 
 def hosts(names="abc", level=LEVEL):
-    machine = Machine().measured()
-    machine.done(AdoptLevel(level))
+    machine = Machine(level).measured()
     for name in names:
         machine.done(host(name))
         report(machine, name)
@@ -155,3 +157,38 @@ def held(*, standby=True, level=LEVEL):
     if standby:
         machine.done(JoinQueue(*KEY, "b", "boot", "run"))
     return machine
+
+
+def served(level=LEVEL):
+    machine = held(standby=False, level=level)
+    for id in "ab":
+        machine.done(JoinQueue(*KEY, id, "boot", "run"))
+        if level == LEVEL:
+            machine.done(ReportInventory(*KEY, id, "run", Inventory()))
+    assert states(machine) == ["holding", "waiting"]
+    return machine
+
+
+def states(machine):
+    return [machine.state.standbys.get(*KEY, node).state for node in "ab"]
+
+
+def is_woken(machine, node):
+    return machine.state.index == machine.state.attachments.host(node).work_index
+
+
+def returned(**more):
+    machine = held(standby=False, **more)
+    sees(machine, "b", disk="UpToDate")
+    ask(machine, "a", LET_GO, DETACHED)
+    sees(machine, "a", disk="Consistent")
+    return machine
+
+
+def yields(machine):
+    return orders_for(machine.state, machine.state.replicas.get(DISK), "a").yields
+
+
+def name(machine, namespace, *ids):
+    machine.done(PutNamespace(namespace))
+    machine.done(RegisterVolumes(tuple(volume(id, namespace=namespace, external_id=DISK[1]) for id in ids)))

@@ -6,14 +6,13 @@ import subprocess
 
 import pytest
 
+from tests.core.replicas.checking import found, runs_after, told
 from tests.core.replicas.cluster import DISK, KEY, ask, create, held, pair, refusal, request, sees, shown
-from volstore.core import fsm
 from volstore.core.attachments.commands import FenceNode
-from volstore.core.codec import Stamped
 from volstore.core.nodes.commands import SetNodeStatus
-from volstore.core.replicas import check_problems, checks, problems
+from volstore.core.replicas import check_problems, problems
 from volstore.core.replicas.check_rows import Check
-from volstore.core.replicas.checks import DAY, CompareCopies, ReportChecks
+from volstore.core.replicas.checks import CompareCopies, ReportChecks
 from volstore.core.replicas.commands import AskAboutCopy, ReplaceCopy, UseCopy
 from volstore.core.standbys.commands import JoinQueue
 from volstore.plugins.lvm.devices import device_of
@@ -24,24 +23,9 @@ from volstore.protocol.replicas import ALONE, DETACHED, IN_STEP, LET_GO, PARTED,
 BAD = BadArea("/dev/mapper/a b", 131072, 65536)
 
 
-def found(machine, nodes, **fields):
-    for node in nodes:
-        ids = [row.pair.sides(node)[0].id for row in machine.state.replicas.on_node(node)]
-        machine.done(ReportChecks(node, tuple(Check(copy_id=id, **fields) for id in ids)))
-
-
-def told(machine, node="a", disk=DISK):
-    return checks.orders_for(machine.state, machine.state.replicas.get(disk), node)
-
-
 def health(machine):
     state = machine.state
     return "\n".join(one.text for one in (*problems.of_all(state, state.stamp), *check_problems.of_all(state)))
-
-
-def runs_after(machine, days):
-    fsm.apply(machine.state, Stamped(machine.state.stamp + days * DAY, ReportChecks("a", ())))
-    return bool(told(machine).comparison)
 
 
 def compare(machine, **result):
@@ -70,15 +54,6 @@ def test_a_mark_never_falls_and_only_its_own_host_raises_it(machine):
         found(machine, "a", mark=mark)
     machine.done(ReportChecks("b", (Check(copy_id=pair(machine).sides("a")[0].id, mark=99),)))
     assert [told(machine.restored(), node).mark for node in "ab"] == [9, 0]
-
-
-def test_servers_and_hosts_of_the_last_release_are_asked_for_nothing_new():
-    old = held(level=11)
-    assert told(old) is None
-    assert "is no request about a copy" in refusal(old, request(old, "b", WENT_BACK))
-    found(mixed := held(), "a")
-    assert "upgrade that node" in refusal(mixed, CompareCopies(*DISK))
-    assert not runs_after(mixed, 31)
 
 
 def test_a_copy_that_went_back_can_only_be_overwritten(machine):

@@ -4,34 +4,16 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.attachments.helpers import report
-from tests.core.replicas.cluster import DISK, KEY, ask, held, host, sees, wanted
+from tests.core.replicas.cluster import DISK, KEY, ask, host, sees, served, states, wanted
 from volstore.core.failover.commands import PauseFailover, SetFailover
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.nodes.own_disk import of_own_disks
-from volstore.core.standbys.commands import JoinQueue
-from volstore.core.standbys.inventories import ReportInventory
 from volstore.core.standbys.owner import SetServiceState
-from volstore.core.standbys.rows import Inventory
-from volstore.core.store.levels import LEVEL
 from volstore.protocol.replicas import DETACHED, DISK_FAILED, LET_GO, SPLIT_BRAIN
 from volstore.protocol.service_events import UNWRITABLE_ATTRIBUTE
 from volstore.protocol.service_states import MAINTENANCE, RUNNING
 
 FULL = "the disk of /var/lib/volstore/node is full"
-
-
-def served(level=LEVEL):
-    machine = held(standby=False, level=level)
-    for node in "ab":
-        machine.done(JoinQueue(*KEY, node, "boot", "run"))
-        if level == LEVEL:
-            machine.done(ReportInventory(*KEY, node, "run", Inventory()))
-    assert states(machine) == ["holding", "waiting"]
-    return machine
-
-
-def states(machine):
-    return [machine.state.standbys.get(*KEY, node).state for node in "ab"]
 
 
 def full(name):
@@ -64,12 +46,6 @@ def test_the_hand_over_waits_until_the_standby_may_serve(begin, end):
     assert states(machine)[0] == "holding"
     machine.done(end)
     assert states(machine)[0] == "waiting"
-
-
-def test_a_released_level_hands_nothing_over():
-    machine = served(11)
-    ask(machine, "a", DETACHED)
-    assert states(machine)[0] == "holding"
 
 
 def test_a_standby_with_a_full_disk_is_named_and_takes_over_only_when_it_has_room():

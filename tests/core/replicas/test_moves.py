@@ -9,6 +9,7 @@ from tests.core.replicas.cluster import (
     ask,
     held,
     host,
+    is_woken,
     pair,
     refusal,
     replicated,
@@ -21,9 +22,8 @@ from volstore.core.attachments.commands import FenceNode
 from volstore.core.backups.commands import NoteRecovery
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import WRITE
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
-from volstore.core.replicas.commands import RecallPair, ReplaceCopy
+from volstore.core.replicas.commands import ReplaceCopy
 from volstore.core.replicas.demand import orders_for
 from volstore.core.wording import for_people
 from volstore.protocol.replicas import ALONE, DETACHED, DISK_FAILED, LET_GO, PARTED, TAKE_OVER
@@ -32,10 +32,6 @@ from volstore.protocol.replicas import ALONE, DETACHED, DISK_FAILED, LET_GO, PAR
 def apart(machine):
     row = machine.state.replicas.get(DISK)
     return "".join(copy.node_id for copy in row.pair.copies if orders_for(machine.state, row, copy.node_id).apart)
-
-
-def is_woken(machine, node):
-    return machine.state.index == machine.state.attachments.host(node).work_index
 
 
 @pytest.mark.parametrize("new", "bc")
@@ -111,20 +107,6 @@ def test_a_copy_that_may_lack_writes_still_meets_a_removed_node():
     machine.done(DeleteNode("b"))
     ask(machine, "a", DETACHED)
     assert apart(machine) == ""
-
-
-def test_copies_follow_the_address_of_their_host_after_an_upgrade_and_after_a_recovery():
-    machine = held(level=11)
-    before = pair(machine)
-    machine.done(host("b", address="10.9.0.2"))
-    assert pair(machine) == before
-    machine.done(AdoptLevel(12))
-    assert (pair(machine).copies[1].address, is_woken(machine, "a"), is_woken(machine, "b")) == ("10.9.0.2", True, True)
-    machine.done(NoteRecovery())
-    for node in "ab":
-        machine.done(RecallPair(*DISK, node, machine.state.unbroken_since, before))
-    assert [copy.address for copy in pair(machine).copies] == ["address-of-a", "10.9.0.2"]
-    assert (shown(machine), retired(machine)) == ("a:current* b:current", {})
 
 
 def test_a_copy_does_not_leave_before_its_host_has_let_go():

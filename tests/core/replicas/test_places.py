@@ -15,6 +15,7 @@ from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.replicas import cures, problems
 from volstore.core.replicas.commands import ReplaceCopy
 from volstore.core.standbys.commands import JoinQueue, JoinQueueWithOthers
+from volstore.core.store.levels import LEVEL
 from volstore.core.volumes.rows import Volume
 from volstore.protocol.replicas import IN_STEP
 
@@ -39,7 +40,7 @@ def health(machine):
     return "\n".join(problem.text for problem in problems.of_all(machine.state, machine.clock))
 
 
-@pytest.mark.parametrize(("level", "second"), [(11, "ac"), (12, "ab")])
+@pytest.mark.parametrize(("level", "second"), [(11, "ac"), (LEVEL, "ab")])
 def test_the_volumes_of_a_service_share_their_hosts_even_if_two_hosts_ask_at_once(level, second):
     machine = hosts(level=level)
     for node in "ac":

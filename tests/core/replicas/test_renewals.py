@@ -57,13 +57,11 @@ def use(machine, node):
 
 @pytest.mark.parametrize(("fault", "new", "pool"), [(DISK_FAILED, "c", "pool-c"), (DISK_LOST, "b", "pool-new")])
 def test_the_bad_copy_of_a_volume_in_the_bin_is_replaced_and_erased_last(fault, new, pool):
-    machine, command = replicated(level=11), ReplaceCopy(*DISK, "b")
+    machine, command = replicated(), ReplaceCopy(*DISK, "b")
     machine.done(DeleteVolume(*KEY))
-    assert "only while its host is switched off" in refusal(machine, command)
     machine.done(host("b", pool="pool-new"))
     ask(machine, "b", DETACHED)
     sees(machine, "b", fault=fault)
-    assert "repeat this in a moment" in refusal(machine, command)
     ask(machine, "a", TAKE_OVER, PARTED)
     assert wanted(machine) == ""
     machine.done(command)

@@ -25,7 +25,7 @@ from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import WRITE
 from volstore.core.failover.commands import PauseFailover, SetFailover
 from volstore.core.nodes.commands import SetNodeStatus
-from volstore.core.replicas.commands import OUTDATED, ReplaceCopy, UseCopy
+from volstore.core.replicas.commands import OUTDATED, UseCopy
 from volstore.core.replicas.requests import RULES
 from volstore.protocol import replicas
 from volstore.protocol.replicas import ALONE, DETACHED, IN_STEP, LET_GO, PARTED, PROMOTE, RESYNC, TAKE_OVER
@@ -138,20 +138,6 @@ def test_two_copies_that_have_both_started_anew_wait_for_each_other():
         assert "isn't current" in refusal(machine, request(machine, node, TAKE_OVER))
     ask(machine, "a", RESYNC, PROMOTE)
     assert shown(machine) == "a:current* b:unproven"
-
-
-def test_level_11_replaces_only_a_copy_that_is_behind():
-    machine, command = held(level=11), ReplaceCopy(*DISK, "b", "c")
-    for name in (ALONE, PARTED):
-        assert "may have writes" in refusal(machine, command)
-        ask(machine, "a", name)
-    assert "may have writes" in refusal(machine, ReplaceCopy(*DISK, "a", "c"))
-    assert "different nodes" in refusal(machine, ReplaceCopy(*DISK, "b", "a"))
-    old = request(machine, "b", LET_GO)
-    machine.done(command)
-    assert shown(machine) == "a:current* c:behind"
-    machine.done(ReplaceCopy(*DISK, "c", "b"))
-    assert "was replaced" in refusal(machine, replace(old, epoch=pair(machine).epoch))
 
 
 def test_an_older_copy_is_used_only_in_the_epoch_that_was_shown_and_after_a_fence_of_the_owner():

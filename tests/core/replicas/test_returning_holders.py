@@ -3,26 +3,28 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.core.replicas.cluster import DISK, KEY, ask, create, held, hosts, replicated, sees, shown, wanted
+from tests.core.replicas.cluster import (
+    DISK,
+    KEY,
+    ask,
+    create,
+    held,
+    hosts,
+    replicated,
+    returned,
+    sees,
+    shown,
+    wanted,
+    yields,
+)
 from volstore.core.attachments.problems import fence_helps
 from volstore.core.failover.commands import PauseFailover
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.replicas.condition import conditions
 from volstore.core.replicas.demand import orders_for
 from volstore.core.standbys.commands import JoinQueue
+from volstore.core.store.levels import LEVEL
 from volstore.protocol.replicas import DETACHED, LET_GO, PARTED, RESYNC, TAKE_OVER, WENT_BACK
-
-
-def returned(**more):
-    machine = held(standby=False, **more)
-    sees(machine, "b", disk="UpToDate")
-    ask(machine, "a", LET_GO, DETACHED)
-    sees(machine, "a", disk="Consistent")
-    return machine
-
-
-def yields(machine):
-    return orders_for(machine.state, machine.state.replicas.get(DISK), "a").yields
 
 
 def test_the_other_copy_goes_on_alone_first_and_ends_no_claim():
@@ -60,12 +62,7 @@ def test_the_source_of_a_resync_is_not_promoted():
     assert wanted(machine) == "a"
 
 
-def test_servers_of_level_12_order_neither_half():
-    machine = returned(level=12)
-    assert (yields(machine), wanted(machine)) == (False, "a")
-
-
-@pytest.mark.parametrize(("level", "waits"), [(13, False), (14, True)])
+@pytest.mark.parametrize(("level", "waits"), [(13, False), (LEVEL, True)])
 @pytest.mark.parametrize("disk", ["Diskless", "Consistent"])
 def test_the_holder_also_waits_for_a_current_copy_that_starts_after_a_shutdown(level, waits, disk):
     machine = returned(level=level)

@@ -1,27 +1,11 @@
 """When copies stay thin, and which new copies fit into a pool."""
 
-from msgspec.structs import replace
-
 from tests.core.replicas.cluster import DISK, GIB, create, held, host, replicated
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.replicas import replacing, room
 from volstore.core.replicas.commands import ReplaceCopy
-from volstore.core.replicas.demand import orders_for
 from volstore.core.replicas.reports import ReportPool
-from volstore.core.store.levels import THIN_COPIES
 
 MIB = 2**20
-
-
-def test_checksums_begin_when_servers_and_both_hosts_know_them_and_each_change_wakes_the_other_host():
-    machine = replicated(level=11)
-    without_plugin = replace(host("b"), node=replace(host("b").node, attributes={}))
-    assert orders_for(machine.state, machine.state.replicas.get(DISK), "a").checksums is False
-    steps = (AdoptLevel(THIN_COPIES), True), (without_plugin, None), (host("b", is_old=True), False), (host("b"), True)
-    for command, expected in steps:
-        machine.done(command)
-        assert orders_for(machine.state, machine.state.replicas.get(DISK), "a").checksums is expected
-        assert machine.state.attachments.host("a").work_index == machine.state.index
 
 
 def place(machine, new, **mebibytes):

@@ -3,34 +3,27 @@
 import pytest
 
 from tests.core.attachments.helpers import report
-from tests.core.machine import volume
-from tests.core.replicas.cluster import DISK, KEY, ask, held, replicated, wanted
+from tests.core.replicas.cluster import DISK, KEY, ask, held, name, replicated, wanted
 from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import WRITE
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover.commands import SetFailover
 from volstore.core.lifecycle.disks import lives
-from volstore.core.namespaces.commands import PutNamespace
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.standbys.commands import JoinQueue
-from volstore.core.volumes.commands import RegisterVolumes
+from volstore.core.store.levels import LEVEL
 from volstore.protocol.replicas import PARTED, PROMOTE, TAKE_OVER
 
 NAMES = [("default", "a"), ("default", "z"), ("alpha", "v"), ("omega", "v")]
 
 
-def name(machine, namespace, *ids):
-    machine.done(PutNamespace(namespace))
-    machine.done(RegisterVolumes(tuple(volume(id, namespace=namespace, external_id=DISK[1]) for id in ids)))
-
-
 @pytest.mark.parametrize("second", NAMES)
-@pytest.mark.parametrize("level", [11, 12])
+@pytest.mark.parametrize("level", [11, LEVEL])
 def test_the_standby_takes_over(second, level):
     machine = held(level=level)
     name(machine, *second)
     machine.done(SetFailover(*second, "manual"))
-    machine.done(AdoptLevel(12))
+    machine.done(AdoptLevel(LEVEL))
     machine.done(SetNodeStatus("a", "down"))
     ask(machine, "b", TAKE_OVER, PARTED)
     assert (wanted(machine), machine.state.standbys.get(*KEY, "b").state) == ("b", "called")
@@ -66,13 +59,3 @@ def test_a_service_that_runs_under_the_second_name_fails_over(id):
     machine.done(SetNodeStatus("a", "down"))
     ask(machine, "b", TAKE_OVER, PARTED)
     assert wanted(machine) == "b"
-
-
-def test_level_11_goes_by_the_alphabet_and_the_upgrade_wakes_the_standby():
-    machine = held(level=11)
-    name(machine, "alpha", "v")
-    machine.done(SetNodeStatus("a", "down"))
-    assert "b" not in wanted(machine)
-    machine.done(AdoptLevel(12))
-    assert "b" in wanted(machine)
-    assert machine.state.attachments.host("b").work_index == machine.state.index

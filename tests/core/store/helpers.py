@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hashlib import sha256
 
-from tests.core.legacy.machine import Machine
+from tests.core.machine import Machine
 from volstore.core.backups.commands import BeginRestore, RestorePiece
 
 

@@ -5,47 +5,24 @@ from copy import deepcopy
 import pytest
 from msgspec.structs import replace
 
-from tests.core.volume_backups.saving_fleet import ADDRESS, SavingFleet
+from tests.core.machine import fsm_at
+from tests.core.volume_backups.saving_fleet import ADDRESS
+from tests.core.volume_backups.two_clusters import KEY, V, beside, clean_up, saved_once
 from volstore.core.backups.commands import NoteRecovery
 from volstore.core.cluster_commands import AdoptLevel
-from volstore.core.failover.commands import PauseFailover
 from volstore.core.lifecycle.commands import DeleteVolume
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
+from volstore.core.store.levels import LEVEL
 from volstore.core.volume_backups import catalogue, commands, ownership
 from volstore.core.volume_backups.commands import BackUpVolume, DeleteBackups, RemoveBackupTarget
 from volstore.protocol.backup_jobs import OWNERS_ATTRIBUTE, PASSWORD, RESTIC_ATTRIBUTE
-
-MINUTE, V, KEY = 60 * 10**9, ("default", "v"), {PASSWORD: "drawn"}
-
-
-def saved_once(level=12):
-    fleet = SavingFleet(level=level)
-    fleet.create()
-    fleet.set_up(secrets={"RESTIC_REST_PASSWORD": "hush"})
-    fleet.save("real")
-    if level == 11:
-        next(iter(fleet.place.folders.values())).owners.clear()
-    return fleet
-
-
-def beside(fleet, **more):
-    return SavingFleet(fleet.places, begun_later=7, **more)
 
 
 def clusters(fleet, namespace="default"):
     return [ownership.other_cluster(row) for row, _ in catalogue.backups_of(fleet.state, namespace, "v")]
 
 
-def clean_up(fleet):
-    fleet.done(PauseFailover(False))
-    fleet.done(commands.ScheduleBackups("default", MINUTE, MINUTE))
-    fleet.live(400)
-    for which in ({"only_earlier": True}, {"only_damaged": True}, {}):
-        fleet.do(DeleteBackups(*V, **which))
-        fleet.live()
-
-
-@pytest.mark.parametrize("level", [11, 12])
+@pytest.mark.parametrize("level", [11, LEVEL])
 @pytest.mark.parametrize("way", ["setup", "registry", "registry before any node"])
 def test_a_test_cluster_deletes_only_its_own_backups_unless_the_other_cluster_is_named(way, level):
     real = saved_once(level)
@@ -55,8 +32,8 @@ def test_a_test_cluster_deletes_only_its_own_backups_unless_the_other_cluster_is
         test.set_up(secrets=KEY)
     else:
         if way != "registry":
-            test.fsm = type(test.fsm)()
-            test.measured().done(AdoptLevel(12))
+            test.fsm = fsm_at()
+            test.measured()
         test.restore(real.backup(), foreign=True)
         test.live(120)
     test.save("test")
@@ -71,25 +48,11 @@ def test_a_test_cluster_deletes_only_its_own_backups_unless_the_other_cluster_is
     assert test.restored().state.digest() == test.state.digest()
 
 
-@pytest.mark.parametrize("first", [BackUpVolume(*V), DeleteBackups(*V)])
-def test_a_repository_that_two_clusters_had_before_their_upgrade_is_left_by_both(first):
-    real = saved_once(11)
-    test = beside(real, level=11)
-    test.restore(real.backup(), foreign=True)
-    test.live(120)
-    for fleet in (test, real):
-        fleet.done(AdoptLevel(12))
-        fleet.save("after")
-    test.finish(first)
-    clean_up(test)
-    assert real.saved_contents() == ["real", "after", "after"]
-
-
-@pytest.mark.parametrize("level", [11, 12])
+@pytest.mark.parametrize("level", [11, LEVEL])
 @pytest.mark.parametrize("way", ["elsewhere", "removed", "recovered"])
 def test_a_cluster_finds_its_own_repositories_again(way, level):
     fleet = saved_once(level)
-    fleet.done(AdoptLevel(12))
+    fleet.done(AdoptLevel(LEVEL))
     if way == "elsewhere":
         fleet.set_up(address="/slip", secrets={PASSWORD: "other"}, is_new=True)
         fleet.save("astray")

@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 import pytest
 
 from tests.core.volume_backups.saving_fleet import SavingFleet
+from volstore.core.store.levels import LEVEL
 from volstore.core.volume_backups import expiry, schedules
 from volstore.core.volume_backups.commands import RunBackups, TuneBackups
 from volstore.core.volume_backups.rows import Repository, Saved
@@ -14,7 +15,7 @@ from volstore.protocol.backup_options import Thinning
 HOUR = DAY // 24
 
 
-@pytest.mark.parametrize(("level", "made"), [(11, 0), (12, 1)])
+@pytest.mark.parametrize(("level", "made"), [(11, 0), (LEVEL, 1)])
 def test_missed_nights_are_made_up_once(level, made):
     fleet = SavingFleet(level=level)
     fleet.create()

@@ -6,58 +6,32 @@ import pytest
 
 from tests.core.acl.access import do_as, put_policy, put_token
 from tests.core.lifecycle.fleet import wanted
-from tests.core.volume_backups.saving_fleet import SavingFleet
+from tests.core.volume_backups.namespaces import DISK, GIVE_UP, MOVED, V, name, scheduled_after, site
 from volstore.core.acl.rows import Caller
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.facts.commands import SetFacts
-from volstore.core.kept.commands import DeleteKept, ForgetKept, RestoreVolume, RevertVolume
+from volstore.core.kept.commands import DeleteKept, RestoreVolume, RevertVolume
 from volstore.core.lifecycle.commands import CreateVolumes, DeleteSnapshot, DeleteVolume, TakeSnapshots, WantedSnapshot
 from volstore.core.lifecycle.disks import lives
-from volstore.core.namespaces.commands import PutNamespace
+from volstore.core.store.levels import LEVEL
 from volstore.core.usage.storages import takers
 from volstore.core.volume_backups import notices
 from volstore.core.volume_backups.commands import BackUpVolume, CreateFromBackup, DeleteBackups, RevertToBackup
-from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
+from volstore.core.volumes.commands import DeregisterVolume
 
-MINUTE = 60 * 10**9
-DISK, V, MOVED = "id-1", ("default", "v"), ("prod", "v")
 SHORT = {"backup_schedule": "every 1s, kept for 1s"}
-GIVE_UP = DeregisterVolume(*V), ForgetKept(*V)
-
-
-def site(level=12):
-    """Three namespaces save each minute. The volume default/v has one backup."""
-    fleet = SavingFleet(level=level)
-    assert fleet.create().external_id == DISK
-    for namespace in ("alpha", "default", "prod"):
-        fleet.done(PutNamespace(namespace))
-        fleet.set_up(namespace, every=MINUTE, keep=60 * MINUTE)
-    fleet.save("first")
-    return fleet
-
-
-def name(namespace, id):
-    return RegisterVolumes((wanted(id, namespace=namespace, external_id=DISK),))
 
 
 def noticed(fleet):
     return [notice.kind for notice in notices.of_all(fleet.state)]
 
 
-def scheduled_after(fleet, *commands):
-    for command in commands:
-        fleet.done(command)
-    fleet.live()
-    assert fleet.restored().state.digest() == fleet.state.digest()
-    return sorted((plan.namespace, plan.volume_id) for plan in fleet.state.volume_backups.plans if plan.due)
-
-
 @pytest.mark.parametrize("second", [("default", "a"), ("default", "z"), ("alpha", "v"), MOVED])
-@pytest.mark.parametrize("level", [11, 12])
+@pytest.mark.parametrize("level", [11, LEVEL])
 def test_a_second_name_neither_saves_nor_prunes(second, level):
     fleet = site(level)
-    assert scheduled_after(fleet, name(*second), SetFacts(*second, SHORT), AdoptLevel(12)) == [V]
-    fleet.live(240)
+    assert scheduled_after(fleet, name(*second), SetFacts(*second, SHORT), AdoptLevel(LEVEL)) == [V]
+    fleet.live(250)
     assert ([saved.volume for saved in fleet.listed()], fleet.problems()) == (["v"] * 5, [])
     assert (len(fleet.place.folders), noticed(fleet)) == (1, [])
 
@@ -67,7 +41,7 @@ def test_a_backup_under_a_second_name_keeps_the_earlier_backups_and_their_protec
     fleet = site()
     scheduled_after(fleet, name("default", "a"), SetFacts("default", "a", SHORT))
     fleet.done(SetFacts("default", protected, {"protected": "true"}))
-    fleet.live(240)
+    fleet.live(250)
     fleet.save("last", "a")
     assert fleet.saved_contents() == ["first"] * 5 + ["last"]
     for id in "av":
@@ -86,7 +60,7 @@ def test_a_backup_shares_the_mount_of_a_service_that_uses_the_second_name():
     fleet = site()
     scheduled_after(fleet, name("default", "z"), SetFacts(*V, {"backup_pause": "5s"}))
     assert fleet.take("z").status == 200
-    fleet.live(240)
+    fleet.live(250)
     fleet.save("by hand")
     assert [saved.volume for saved in fleet.listed()] == ["v"] + ["z"] * 5
     assert (fleet.given[-1].pause_seconds, fleet.problems()) == (5, [])
@@ -100,18 +74,18 @@ def test_the_oldest_name_in_the_namespace_succeeds_the_volume_for_good():
     assert fleet.saved_contents("z") == ["first"]
 
 
-@pytest.mark.parametrize(("level", "saved"), [(11, [("default", "z")]), (12, [])])
+@pytest.mark.parametrize(("level", "saved"), [(11, [("default", "z")]), (LEVEL, [])])
 def test_the_upgrade_goes_on_saving_a_disk_whose_older_name_is_switched_off(level, saved):
-    steps = SetFacts(*V, {"backup_schedule": "off"}), name("default", "z"), AdoptLevel(12)
+    steps = SetFacts(*V, {"backup_schedule": "off"}), name("default", "z"), AdoptLevel(LEVEL)
     assert scheduled_after(site(level), *steps) == saved
 
 
 @pytest.mark.parametrize("steps", [(*GIVE_UP, name(*MOVED)), (name(*MOVED), *GIVE_UP)])
-@pytest.mark.parametrize("level", [11, 12])
+@pytest.mark.parametrize("level", [11, LEVEL])
 def test_a_disk_that_has_moved_is_saved_in_its_new_namespace(steps, level):
     fleet = site(level)
-    assert scheduled_after(fleet, *steps) == ([MOVED] if level == 12 else [])
-    assert scheduled_after(fleet, AdoptLevel(12), name(*V), name("alpha", "v")) == [MOVED]
+    assert scheduled_after(fleet, *steps) == ([MOVED] if level == LEVEL else [])
+    assert scheduled_after(fleet, AdoptLevel(LEVEL), name(*V), name("alpha", "v")) == [MOVED]
     assert fleet.listed("v", "prod") == []
     fleet.live(120)
     assert (len(fleet.listed("v", "prod")), fleet.saved_contents(), fleet.problems()) == (2, ["first"], [])
@@ -135,28 +109,16 @@ def test_a_restore_of_the_registry_leaves_a_moved_disk_with_its_new_owner():
         [DeregisterVolume(*V), name(*V)],
     ],
 )
-@pytest.mark.parametrize("level", [11, 12])
+@pytest.mark.parametrize("level", [11, LEVEL])
 def test_a_restore_of_the_registry_gives_no_disk_to_its_second_name(since, level):
     fleet = site(level)
     fleet.done(name("default", "a"))
     fleet.done(SetFacts("default", "a", SHORT))
     registry = fleet.backup()
-    scheduled_after(fleet, AdoptLevel(12), SetFacts("default", "a", {"backup_schedule": ""}), *since)
+    scheduled_after(fleet, AdoptLevel(LEVEL), SetFacts("default", "a", {"backup_schedule": ""}), *since)
     fleet.restore(registry)
     assert fleet.volume("a") is not None
     assert scheduled_after(fleet) == [V]
-
-
-@pytest.mark.parametrize("has_nodes", [True, False])
-def test_a_move_in_the_registry_backup_of_an_earlier_release_counts(has_nodes):
-    old = site(11)
-    scheduled_after(old, *GIVE_UP, name(*MOVED))
-    new = SavingFleet(old.places)
-    if not has_nodes:
-        new.fsm = type(new.fsm)()
-        new.measured().done(AdoptLevel(12))
-    new.restore(old.backup(), foreign=True)
-    assert (scheduled_after(new), lives.owner(new.state, "p", DISK)) == ([MOVED], "prod")
 
 
 def test_a_disk_that_its_owner_keeps_is_not_given_away():
@@ -194,7 +156,7 @@ def test_the_new_owner_gets_neither_the_backups_nor_the_snapshots_of_the_former(
     assert status(DeleteKept(*MOVED)) == 200
 
 
-@pytest.mark.parametrize(("level", "status"), [(11, 200), (12, 403)])
+@pytest.mark.parametrize(("level", "status"), [(11, 200), (LEVEL, 403)])
 def test_a_schedule_needs_the_rights_of_a_delete(level, status):
     fleet = site(level)
     put_policy(fleet, "weak", 'namespace "default" { capabilities = ["csi-write-volume"] }')
@@ -205,6 +167,6 @@ def test_a_schedule_needs_the_rights_of_a_delete(level, status):
 
 
 @pytest.mark.parametrize("id", [".", ".."])
-@pytest.mark.parametrize(("level", "status"), [(11, 200), (12, 400)])
+@pytest.mark.parametrize(("level", "status"), [(11, 200), (LEVEL, 400)])
 def test_a_restore_makes_no_volume_that_no_path_can_name(id, level, status):
     assert site(level).do(CreateFromBackup("default", id, "v")).status == status

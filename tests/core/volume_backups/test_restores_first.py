@@ -9,6 +9,7 @@ from volstore.core.classes.rows import GuardedClass
 from volstore.core.facts.commands import SetFacts
 from volstore.core.lifecycle.commands import CreateVolumes, DeleteVolume, ReportCall
 from volstore.core.lifecycle.rows import CallResult
+from volstore.core.store.levels import LEVEL
 from volstore.core.volume_backups.commands import (
     BackUpVolume,
     CheckBackups,
@@ -26,7 +27,7 @@ def with_its_disk(fleet, command):
 
 
 @pytest.mark.parametrize("other", [BackUpVolume("default", "w"), CheckBackups("default", "v")])
-@pytest.mark.parametrize("level", [11, 12])
+@pytest.mark.parametrize("level", [11, LEVEL])
 def test_other_jobs_give_way_and_are_repeated(other, level):
     fleet = SavingFleet(level=level)
     for id in NODES[1:]:
@@ -37,7 +38,7 @@ def test_other_jobs_give_way_and_are_repeated(other, level):
     fleet.save("monday")
     running, waiting = fleet.begun(other), fleet.begun(BackUpVolume("default", "x"))
     restore = with_its_disk(fleet, CreateFromBackup("default", "new", "v"))
-    assert [job.id for job in fleet.assigned()] == [restore.id if level == 12 else running]
+    assert [job.id for job in fleet.assigned()] == [restore.id if level == LEVEL else running]
     fleet.live(60)
     assert {fleet.operation(id).state for id in (running, waiting, restore.id)} == {"done"}
 

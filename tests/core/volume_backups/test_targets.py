@@ -6,6 +6,7 @@ import pytest
 
 from tests.core.acl.access import put_policy, put_token
 from tests.core.lifecycle.fleet import wanted
+from tests.core.machine import fsm_at
 from tests.core.volume_backups.restic import Place
 from tests.core.volume_backups.saving_fleet import ADDRESS, SavingFleet
 from volstore.api.lifecycle.work import assigned
@@ -16,6 +17,7 @@ from volstore.core.classes.rows import VolumeClass
 from volstore.core.facts.commands import SetFacts
 from volstore.core.failover.commands import PauseFailover
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
+from volstore.core.store.levels import LEVEL
 from volstore.core.volume_backups.commands import (
     BackUpVolume,
     CheckBackups,
@@ -151,7 +153,7 @@ def test_namespaces_share_a_target_and_see_only_their_own(fleet):
 
 
 @pytest.mark.parametrize(
-    ("level", "is_shared", "password"), [(12, True, "new"), (12, False, "drawn"), (11, True, "drawn")]
+    ("level", "is_shared", "password"), [(LEVEL, True, "new"), (LEVEL, False, "drawn"), (11, True, "drawn")]
 )
 def test_a_namespace_that_leaves_a_shared_target_gets_a_new_password(level, is_shared, password):
     fleet = SavingFleet(level=level)
@@ -225,7 +227,7 @@ def test_a_rebuilt_cluster_reads_the_target_instead_of_trusting_the_registry_bac
     fleet.save("made since")
     new = SavingFleet(fleet.places, begun_later=7)
     if not has_nodes:
-        new.fsm = type(new.fsm)()
+        new.fsm = fsm_at()
         new.measured()
     new.restore(registry, foreign=True)
     assert new.listed() == []

@@ -6,10 +6,11 @@ from tests.core.lifecycle.fleet import NODES
 from tests.core.volume_backups.saving_fleet import SavingFleet
 from volstore.core.attachments.commands import ReportAttachments
 from volstore.core.standbys.commands import JoinQueue, LeaveQueue
+from volstore.core.store.levels import LEVEL
 from volstore.core.volume_backups.commands import BackUpVolume
 from volstore.core.volume_backups.jobs import AFTER_YIELDING
 
-pytestmark = pytest.mark.parametrize(("level", "expected"), [(11, "queued"), (12, "assigned")])
+pytestmark = pytest.mark.parametrize(("level", "expected"), [(11, "queued"), (LEVEL, "assigned")])
 
 
 def waiting_for_a_service(level):

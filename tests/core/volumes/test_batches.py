@@ -11,9 +11,9 @@ from tests.core.machine import fingerprint, machine_with_plugin, volume
 from volstore.core.acl.rows import Caller
 from volstore.core.commands import DECLARATIONS
 from volstore.core.history.changes import _TOLD, REQUEST
-from volstore.core.legacy.commands import RegisterVolumesV2
 from volstore.core.namespaces.rows import Namespace
 from volstore.core.state import State
+from volstore.core.volumes.commands import RegisterVolumes
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import DatedVolume, Volume
 
@@ -31,14 +31,14 @@ def one_by_one(state: State, volumes: Sequence[Volume]) -> None:
 def seen_after_the_batch(caller: Caller | None) -> list[object]:
     machine = machine_with_plugin()
     machine.report("n2", node_plugins={"q": fingerprint()})
-    machine.done(RegisterVolumesV2((volume("v10a", external_id="x"),)))
+    machine.done(RegisterVolumes((volume("v10a", external_id="x"),)))
     state = machine.state
     state.put_namespace(Namespace(name="b"))
     state.advance(machine.clock)
     state.recorder.begin(caller, REQUEST)
     notes = state.note_volumes(100)
     with state.earlier_volumes() as earlier:
-        assert DECLARATIONS[RegisterVolumesV2].apply(state, RegisterVolumesV2(BATCH)) is None
+        assert DECLARATIONS[RegisterVolumes].apply(state, RegisterVolumes(BATCH)) is None
     queries = [VolumeQuery(namespace, plugin_id=plugin) for namespace in (None, "b") for plugin in ("", "p", "q")]
     return [
         b"".join(state.capture().chunks()),

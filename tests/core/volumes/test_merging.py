@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import msgspec
 import pytest
 
 from tests.core.machine import (
@@ -14,10 +13,10 @@ from tests.core.machine import (
     put_node,
     volume,
 )
+from tests.core.volumes.helpers import FULL, READER, WRITER, ZONE_A, but, merge
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
-from volstore.core.claims.commands import ReleaseClaim
+from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import WRITE
-from volstore.core.legacy.commands import ClaimVolumeV3, RegisterVolumesV1, RegisterVolumesV2, RegisterVolumesV3
 from volstore.core.volumes.commands import RegisterVolumes
 from volstore.core.volumes.merging import check_merge
 from volstore.core.volumes.rows import (
@@ -32,26 +31,7 @@ from volstore.core.volumes.rows import (
 )
 from volstore.core.volumes.validation import size
 
-WRITER = Capability("single-node-writer", "file-system")
-READER = Capability("multi-node-reader-only", "file-system")
 SHARED = Capability("multi-node-multi-writer", "file-system")
-ZONE_A = TopologyRequest(required=(Topology({"zone": "a"}),))
-FULL = Volume(
-    id="v",
-    name="name",
-    external_id="ext",
-    plugin_id="p",
-    mount_options=MountOptions("ext4", ("user=xyzzy",)),
-    secrets={"password": "old"},
-    parameters={"type": "io1"},
-    context={"share": "a"},
-    requested_capabilities=(WRITER, READER),
-    requested_capacity_min=5 * 10**9,
-    requested_capacity_max=10 * 10**9,
-    capacity=6 * 10**9,
-    clone_id="clone",
-    requested_topologies=ZONE_A,
-)
 BARE = Volume(
     id="v",
     plugin_id="p",
@@ -63,22 +43,13 @@ BARE = Volume(
 BEGIN = "volume exists: v: cannot be updated so: unable to update volume: "
 
 
-def but(given: Volume, **changes: object) -> Volume:
-    return msgspec.structs.replace(given, **changes)
-
-
-def merge(machine: Machine, *given: Volume) -> tuple[int, str]:
-    outcome = machine.do(RegisterVolumesV2(given))
-    return outcome.status, outcome.text
-
-
 def registered(*, used: bool = False) -> Machine:
     """FULL, where `used` by a writer as single-node-writer."""
     machine = machine_with_plugin()
     assert merge(machine, FULL) == (200, "")
     if used:
         machine.done(PutAllocationsAnywhere((allocation(),)))
-        machine.done(ClaimVolumeV3("default", "v", "a1", WRITE))
+        machine.done(ClaimVolume("default", "v", "a1", WRITE))
     return machine
 
 
@@ -223,28 +194,6 @@ def test_a_topology_request_of_a_volume_without_topologies_is_dropped() -> None:
     assert (row.requested_topologies, row.topologies) == (None, ())
 
 
-def test_a_volume_from_before_is_given_the_topologies_that_it_asked_for_and_dates() -> None:
-    machine = machine_with_plugin()
-    machine.done(RegisterVolumesV1("default", (FULL,)))
-    assert (machine.volume("v").topologies, dates(machine.volume("v"))) == ((), (0, 0))
-    assert merge(machine, FULL) == (200, "")
-    assert machine.volume("v").topologies == ZONE_A.required
-    assert dates(machine.volume("v")) == (0, machine.clock)
-    assert machine.restored().volume("v") == machine.volume("v")
-
-
-def test_a_row_of_the_first_level_keeps_its_bytes_beside_those_of_the_second() -> None:
-    machine = machine_with_plugin()
-    machine.done(RegisterVolumesV1("default", (FULL,)))
-    first = machine.state._volumes.table.frames["default", "v"]
-    assert merge(machine, but(FULL, id="w")) == (200, "")
-    assert machine.state._volumes.table.frames["default", "v"] == first
-    restored = machine.restored()
-    assert type(restored.volume("v")) is Volume
-    assert restored.volume("w") == machine.volume("w")
-    assert restored.fsm.digest() == machine.fsm.digest()
-
-
 def test_each_volume_is_in_its_own_namespace_and_all_or_none_are_registered() -> None:
     machine = registered()
     assert merge(machine, but(FULL, id="x"), but(FULL, id="x", namespace="nope")) == (
@@ -261,7 +210,6 @@ def test_each_volume_is_in_its_own_namespace_and_all_or_none_are_registered() ->
     [
         ({"id": "."}, 'volume id "." can\'t be read back: in a path it is a step, and no name'),
         ({"id": ".."}, 'volume id ".." can\'t be read back: in a path it is a step, and no name'),
-        ({"snapshot_id": "s"}, "only one of snapshot_id and clone_id is allowed"),
         (
             {"requested_topologies": TopologyRequest(required=(Topology(),))},
             "required topology is missing segments field",
@@ -301,7 +249,7 @@ def test_the_mode_that_init_writes_is_read_as_reader_only() -> None:
 @pytest.mark.parametrize("mode", ["single-node-single-writer", "single-node-multi-writer"])
 def test_modes_of_csi_1_5_are_taken(mode: str) -> None:
     machine = machine_with_plugin()
-    assert machine.do(RegisterVolumesV2((volume(access_mode=mode),))).status == 200
+    assert machine.do(RegisterVolumes((volume(access_mode=mode),))).status == 200
     assert machine.volume("v").requested_capabilities == (Capability(mode, "file-system"),)
 
 
@@ -350,13 +298,13 @@ def test_sizes_are_told_as_people_read_them(number: int, text: str) -> None:
 def test_an_update_keeps_secrets_that_it_does_not_give() -> None:
     machine = registered()
     quiet = but(FULL, secrets={}, context={"share": "b"})
-    machine.done(RegisterVolumesV3((quiet, but(FULL, id="w", secrets={}))))
+    machine.done(RegisterVolumes((quiet, but(FULL, id="w", secrets={})), keep_secrets=True))
     row, new = machine.volume("v"), machine.volume("w")
     assert (row.secrets, row.context) == ({"password": "old"}, {"share": "b"})
     assert new.secrets == {}
-    machine.done(RegisterVolumesV3((but(FULL, secrets={"password": "new"}),)))
+    machine.done(RegisterVolumes((but(FULL, secrets={"password": "new"}),), keep_secrets=True))
     assert machine.volume("v").secrets == {"password": "new"}
-    assert machine.do(RegisterVolumesV3((but(quiet, name="other"),))).status == 409
+    assert machine.do(RegisterVolumes((but(quiet, name="other"),), keep_secrets=True)).status == 409
 
 
 @pytest.mark.parametrize("keeps", [True, False])

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from tests.core.machine import Machine, claim, machine_with_plugin, put_volumes, volume
-from volstore.core.legacy.commands import form_refusal
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.core.volumes.rows import Capability, MountOptions, Topology, Volume
+from volstore.core.volumes.validation import merge_form_refusal
 
 ACCESS = (
     "one of: single-node-reader-only, single-node-writer, multi-node-reader-only, multi-node-single-writer, "
-    "multi-node-multi-writer"
+    "multi-node-multi-writer, single-node-single-writer, single-node-multi-writer, single-node-reader"
 )
 CHARACTERS = "an id has no / ? # %, white space or control characters"
 WRITER = Capability("single-node-writer", "block-device")
@@ -55,12 +55,12 @@ READER = Capability("multi-node-reader-only", "file-system")
         (volume(capacity=-5), "Capacity is -5: it is a number of bytes, at least 0"),
         (
             volume(requested_capacity_min=2, requested_capacity_max=1),
-            "RequestedCapacityMin 2 is greater than RequestedCapacityMax 1",
+            "max requested capacity (1 B) less than or equal to min (2 B)",
         ),
     ],
 )
 def test_a_malformed_volume_is_refused_with_what_is_wrong_with_it(given: Volume, text: str) -> None:
-    assert form_refusal(given) == f"validation: {text}"
+    assert merge_form_refusal(given) == f"validation: {text}"
 
 
 @pytest.mark.parametrize(
@@ -76,7 +76,7 @@ def test_a_malformed_volume_is_refused_with_what_is_wrong_with_it(given: Volume,
     ],
 )
 def test_a_well_formed_volume_passes(given: Volume) -> None:
-    assert form_refusal(given) is None
+    assert merge_form_refusal(given) is None
 
 
 def test_a_malformed_volume_in_a_command_is_a_400_and_changes_nothing() -> None:

@@ -26,7 +26,7 @@ def main() -> int:
     parser.add_argument("--holds", action="store_true", help="holds use the volumes, in place of a scheduler")
     parser.add_argument("--lifecycle", action="store_true", help="volumes are created, snapshotted and deleted, too")
     parser.add_argument("--mistake", choices=list(MISTAKES), help="switch this rule of the product off")
-    parser.add_argument("--level", type=int, default=LEVEL, help="the feature level of the oldest member")
+    parser.add_argument("--level", type=int, default=LEVEL, help="the cluster's feature level")
     parser.add_argument("--calls", type=int, default=1, help="the most that a controller gets at once")
     asked = parser.parse_args()
     with made(MISTAKES[asked.mistake]) if asked.mistake else nullcontext():

@@ -15,8 +15,14 @@ from tests.core.lifecycle.fleet import ABLE, wanted
 from tests.node.simulation.computers import ATTACHING, SECRET
 from tests.node.simulation.world import VOLUMES, World
 from volstore.api.lifecycle.work import args_of, result_of
-from volstore.core.legacy.commands import DeleteVolumeV1
-from volstore.core.lifecycle.commands import CreateVolumes, DeleteSnapshot, ReportCall, TakeSnapshots, WantedSnapshot
+from volstore.core.lifecycle.commands import (
+    CreateVolumes,
+    DeleteSnapshot,
+    DeleteVolume,
+    ReportCall,
+    TakeSnapshots,
+    WantedSnapshot,
+)
 from volstore.core.lifecycle.rows import ASSIGNED, DELETE_VOLUME
 from volstore.node.reconcile.paths import VolumeKey
 
@@ -56,7 +62,7 @@ class LifecycleWorld(World):
         elif act < 0.2 and snapshot:
             self.do(DeleteSnapshot("default", ATTACHING, snapshot.id))
         else:
-            self.do(DeleteVolumeV1("default", ID))
+            self.do(DeleteVolume("default", ID, despite_snapshots=True))
 
     def _execute(self):
         self.later(2.0, self._execute)

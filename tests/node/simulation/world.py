@@ -12,40 +12,22 @@ from unittest import mock
 
 import msgspec
 import structlog
-from msgspec.structs import astuple
 
-from tests.core.machine import SECOND, Machine, allocation, controller, fingerprint, node, volume
+from tests.core.legacy.forms import as_released
+from tests.core.machine import SECOND, Machine, allocation, controller, drain_node, fingerprint, node, volume
 from tests.node.simulation.computers import ATTACHING, PLAIN, SECRET, Computer, Drivers, HostSide, Memory, Storage
 from tests.node.simulation.registry import Link
 from tests.node.simulation.rules import Rules
 from tests.simulation.loop import NodeLoop, Scheduler
-from volstore.core.attachments.commands import CancelOperation, FenceNode, ReportAttachments, ReportOutcome
+from volstore.core.attachments.commands import CancelOperation, FenceNode
 from volstore.core.attachments.operations import LEASE
 from volstore.core.backups.commands import BeginRestore, ConfirmNodes, NoteRecovery, RestoreBackup, RestorePiece
-from volstore.core.claims.allocation_commands import DeleteAllocation
+from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocations
 from volstore.core.claims.commands import ClaimKey, ClaimVolume, ReleaseClaim, SweepClaimsOfGoneAllocations
 from volstore.core.claims.holders import claims
 from volstore.core.claims.rows import READ, UNPUBLISHING, WRITE
 from volstore.core.cluster_commands import AdvanceTime
-from volstore.core.commands import Command, level_of
-from volstore.core.legacy.commands import (
-    ClaimVolumeV3,
-    DrainNode,
-    FenceNodeV1,
-    FenceNodeV2,
-    PutAllocationsV1,
-    PutManagedNode,
-    RegisterVolumesV2,
-    ReplaceRegistry,
-    ReplaceState,
-    ReportAttachmentsV1,
-    ReportNodeV1,
-    ReportOutcomeV3,
-    ReportOutcomeV4,
-    RestoreBackupV1,
-    RestoreBackupV2,
-    RestoreForeignBackup,
-)
+from volstore.core.commands import Command
 from volstore.core.nodes.commands import ReportNode, SetNodeStatus
 from volstore.core.nodes.rows import Node, NodeInfo, calls_attribute, reported
 from volstore.core.state import State
@@ -95,28 +77,6 @@ class Fate(NamedTuple):
     effect: bool
 
 
-def _as_released(command: Command) -> Command | None:
-    """The command that a server of an earlier level proposed. Named seeds tell their stories only with those."""
-    match command:
-        case FenceNode():
-            return FenceNodeV2(*astuple(command))
-        case ReportOutcome():
-            return ReportOutcomeV4(*astuple(command))
-        case FenceNodeV2():
-            return FenceNodeV1(*astuple(command))
-        case ReportAttachments():
-            return ReportAttachmentsV1(*astuple(command))
-        case ReportOutcomeV4():
-            return ReportOutcomeV3(*astuple(command))
-        case ReportNode():
-            return ReportNodeV1(command.node, command.manages)
-        case RestoreForeignBackup():
-            return RestoreBackupV1(command.id, command.keep_access)
-        case RestoreBackupV1() | RestoreBackupV2() | RestoreBackup():
-            return ReplaceRegistry(command.id) if command.keep_access else ReplaceState(command.id)
-    return None
-
-
 class World:
     def __init__(
         self,
@@ -130,7 +90,7 @@ class World:
         show: Callable[[str], None] | None = None,
     ) -> None:
         """`restores`: the registry goes back to backups. `forgets`: an agent that is killed loses its records.
-        `loses`: it goes back without knowing its later state. `level`: that of the oldest member. `calls`: the most
+        `loses`: it goes back without knowing its later state. `level`: the cluster's feature level. `calls`: the most
         that a controller gets at once."""
         self.level = level
         self.calls = calls
@@ -150,7 +110,7 @@ class World:
         self._loses = loses
         self._forgets = forgets
         self._backup: bytes | None = None
-        self._machine = Machine().measured()
+        self._machine = Machine(level).measured()
         self._measured_at = 0.0
         self._heard = dict.fromkeys(NAMES, 0.0)
         self._waiting: list[tuple[NodeLoop, asyncio.Event]] = []
@@ -176,11 +136,9 @@ class World:
         return self.state.log_time + round((self.scheduler.now - self._measured_at) * SECOND)
 
     def do(self, command: Command) -> Outcome:
-        while level_of(command) > self.level and (older := _as_released(command)) is not None:
-            command = older
-        outcome = self._machine.do(command)
+        outcome = self._machine.do(as_released(command, self.level))
         self.state.take_events()  # nobody else does, and they grow
-        if not isinstance(command, Registration | RegisterVolumesV2 | RestorePiece):
+        if not isinstance(command, Registration | RestorePiece):
             self.rules.no_secret(msgspec.json.encode(command), "a command")
         if self._show is not None and not isinstance(command, AdvanceTime):
             self.note("log", f"{outcome.index} {command!r:.300} {outcome.status} {outcome.text[:200]}")
@@ -293,9 +251,7 @@ class World:
         self.later(5.0, self._hear)
 
     def _report_of(self, told: Node) -> Command:
-        if self.calls == 1:
-            return PutManagedNode(told)
-        attributes = {calls_attribute(ATTACHING): str(self.calls)}
+        attributes = {calls_attribute(ATTACHING): str(self.calls)} if self.calls > 1 else {}
         return ReportNode(msgspec.structs.replace(reported(told), attributes=attributes), True)
 
     def _told(self, computer: Computer) -> Node:
@@ -360,7 +316,7 @@ class World:
             row = self.state.allocation(claim.allocation_id)
             match draw.choice(("release", "release", "complete", "delete")):
                 case "complete" if row is not None:
-                    self.do(PutAllocationsV1((allocation(row.id, node_id=row.node_id, client_status="complete"),)))
+                    self.do(PutAllocations((allocation(row.id, node_id=row.node_id, client_status="complete"),)))
                 case "delete" if row is not None:
                     self.do(DeleteAllocation(row.id))
                 case _:
@@ -374,9 +330,9 @@ class World:
             return
         self._count += 1
         id = f"a{self._count}"
-        self.do(PutAllocationsV1((allocation(id, node_id=draw.choice(NAMES)),)))
+        self.do(PutAllocations((allocation(id, node_id=draw.choice(NAMES)),)))
         for _ in range(draw.choice((1, 1, 2))):
-            self.do(ClaimVolumeV3("default", draw.choice(list(VOLUMES)), id, draw.choice((READ, WRITE, WRITE))))
+            self.do(ClaimVolume("default", draw.choice(list(VOLUMES)), id, draw.choice((READ, WRITE, WRITE))))
 
     def _harm(self) -> None:
         draw = self.draw
@@ -414,7 +370,7 @@ class World:
             case "fence":
                 self._fence(computer)
             case "drain":
-                self.do(DrainNode(computer.name, True))
+                self.do(drain_node(computer.name, True))
                 self.later(seconds, lambda: self._undrain(computer))
 
     def _restore_or_save(self) -> None:
@@ -454,8 +410,8 @@ class World:
                 if id is None or computer.loop is None:
                     continue
                 allocation_id = one.allocation_id or f"staged-{key.external_id}-{computer.name}"
-                self.do(PutAllocationsV1((allocation(allocation_id, node_id=computer.name),)))
-                if self.do(ClaimVolumeV3("default", id, allocation_id, WRITE)).status != 200:
+                self.do(PutAllocations((allocation(allocation_id, node_id=computer.name),)))
+                if self.do(ClaimVolume("default", id, allocation_id, WRITE)).status != 200:
                     self._give_up(key, computer.name)
                 elif not one.allocation_id:
                     self.do(ReleaseClaim("default", id, allocation_id, 3))
@@ -473,7 +429,7 @@ class World:
                 self.do(CancelOperation(row.operation_id))
 
     def _undrain(self, computer: Computer) -> None:
-        self.do(DrainNode(computer.name, False))
+        self.do(drain_node(computer.name, False))
 
     def _power_off(self, computer: Computer) -> None:
         self.note(computer.name, "power off")
@@ -524,7 +480,7 @@ class World:
             if computer.loop is not None:
                 computer.loop.resume()
             self.start_agent(computer)
-            self.do(DrainNode(name, False))
+            self.do(drain_node(name, False))
 
 
 def _says(known: Node, told: Node) -> bool:

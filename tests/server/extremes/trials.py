@@ -7,13 +7,13 @@ from urllib.parse import quote
 
 from msgspec.structs import replace
 
+from tests.core.machine import fsm_at
 from tests.http.routes import API
 from volstore.api.attachments import storage, usage
 from volstore.api.events import lines
 from volstore.api.health import checks, metrics
 from volstore.core import codec
 from volstore.core.cluster_commands import AdvanceTime
-from volstore.core.fsm import Fsm
 from volstore.core.schedules.commands import RunSchedules
 from volstore.core.store.errors import ApiError
 from volstore.core.store.outcomes import decode_outcome
@@ -37,7 +37,7 @@ class Step(NamedTuple):
 
 
 async def steps_of(tell):
-    machine, steps = Fsm(), []
+    machine, steps = fsm_at(), []
 
     async def propose(entry, deadline):
         for step in steps[-FOLLOWING:]:

@@ -4,12 +4,10 @@ import pytest
 
 from tests.core.attachments.helpers import report
 from tests.core.failover import answer, fence, fleet, holder
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover.commands import ReportCheck
 from volstore.core.failover.host_commands import RequestPowerOff
 from volstore.core.failover.rows import grouped
 from volstore.core.nodes.commands import SetNodeStatus
-from volstore.core.store.levels import LEVEL
 from volstore.http.server.registry import ServerView
 from volstore.server.leader.fencing import FencePlanner
 from volstore.server.leader.heartbeats import Heartbeats, HeartbeatSettings
@@ -23,7 +21,6 @@ class Leader:
 
     def __init__(self, *servers):
         self.machine, self.now = fleet(), 1000.0
-        self.machine.done(AdoptLevel(LEVEL))
         report(self.machine, "a", "a", staged=True, boot="of a")
         self.state, clocks = self.machine.state, dict.fromkeys(("clock", "asleep_too"), lambda: self.now)
         self.beats = Heartbeats(HeartbeatSettings(), state=lambda: self.state, **clocks)

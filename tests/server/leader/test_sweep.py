@@ -7,13 +7,12 @@ import pytest
 from tests.core.machine import SECOND, Machine, allocation, claim_volume, node, put_managed_node, put_node, volume
 from tests.server.leader.sweep import abandoned
 from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocationsAnywhere
-from volstore.core.claims.commands import ClaimKey, SweepClaims, SweepClaimsOfGoneAllocations
+from volstore.core.claims.commands import ClaimKey, ClaimVolume, SweepClaims, SweepClaimsOfGoneAllocations
 from volstore.core.claims.rows import READ
 from volstore.core.commands import Command
 from volstore.core.host_volumes.commands import DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.core.host_volumes.rows import HostVolume
-from volstore.core.legacy.commands import ClaimVolumeV3, UpdateDrainV1
-from volstore.core.nodes.commands import EndDrain, ReportNode, SetNodeStatus, SweepNode
+from volstore.core.nodes.commands import EndDrain, ReportNode, SetNodeStatus, SweepNode, UpdateDrain
 from volstore.core.nodes.rows import Drain, reported
 from volstore.core.store.logtime import MAX_STEP
 from volstore.server.leader import duties
@@ -74,7 +73,7 @@ def test_a_volume_that_its_node_is_unmounting_is_not_freed_again_and_again() -> 
     machine = claimed("v")
     machine.done(put_managed_node(node("n1")))
     machine.done(PutAllocationsAnywhere((allocation("a2"),)))
-    machine.done(ClaimVolumeV3("default", "v", "a2", READ))
+    machine.done(ClaimVolume("default", "v", "a2", READ))
     machine.done(DeleteAllocation("a2"))
     (command,) = found(machine)
     machine.done(command)
@@ -216,7 +215,7 @@ def test_work_that_nobody_waits_for_any_more_ends() -> None:
     """A drain whose node has no claims, and a host volume that its node couldn't make."""
     machine = Machine()
     machine.done(ReportNode(reported(node("n1")), manages=True))
-    machine.done(UpdateDrainV1("n1", Drain()))
+    machine.done(UpdateDrain("n1", Drain()))
     for id in ("11111111-0000-4000-8000-000000000000", "22222222-0000-4000-8000-000000000000"):
         machine.done(PutHostVolume(HostVolume(id=id, name=id[:4], node_id="n1")))
     machine.done(ReportHostVolume("n1", id, error="disk is full"))

@@ -6,7 +6,6 @@ from volstore.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.core.backups.commands import RestoreBackup
 from volstore.core.failover.commands import BeginFence, PauseFailover, ReportFence, ReviewFence
 from volstore.core.failover.host_commands import RequestPowerOff
-from volstore.core.legacy.commands import RestoreBackupV2
 from volstore.core.nodes.commands import ReportNode, SetNodeStatus
 
 RECOVERS_IN = 9.0
@@ -85,7 +84,7 @@ class Rules:
     def applied(self, command, had):
         """A command was accepted; `had`: the `holders` before it."""
         state = self.world.state
-        for volume, name, user in sorted(had - self.holders()) if not isinstance(command, RestoreBackupV2) else ():
+        for volume, name, user in sorted(had - self.holders()):
             self._left(command, volume, self.world.hosts[name], user)
         for row in state.standbys.rows:
             is_in_vain = row.state == "called" and self.world.hosts[row.node_id].has_no_link
@@ -97,8 +96,6 @@ class Rules:
             case RestoreBackup():
                 self.paused = True
                 self._demand(had == self.holders(), "a restore changes who holds a volume")
-            case RestoreBackupV2():
-                self.paused = True
             case RequestPowerOff(on=True):
                 self._requested.add(command.node_id)
             case BeginFence():

@@ -10,23 +10,21 @@ from hashlib import sha256
 import structlog
 
 from tests.core.attachments.helpers import managed
-from tests.core.machine import Machine, volume
+from tests.core.machine import Machine, set_device, volume
 from tests.simulation.failover.hosts import FAILS, HANGS, IDLE, LATE, WORKS, Host
 from tests.simulation.failover.rules import Rules
 from tests.simulation.loop import NodeLoop, Scheduler
 from volstore.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.core.claims.commands import ReleaseClaim
-from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover.commands import PauseFailover, SetFailover
 from volstore.core.failover.device_commands import SetFenceDevice
 from volstore.core.failover.host_commands import RequestPowerOff
 from volstore.core.failover.rows import Switch
-from volstore.core.legacy.commands import PutFenceDevice, RestoreBackupV2
+from volstore.core.legacy.commands import PutFenceDevice
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.standbys.rows import Standing
 from volstore.core.standbys.standing import ReportStanding
-from volstore.core.store.levels import LEVEL
 
 SETTLING, FAULTY, QUIET = 15.0, 400.0, 250.0
 """Seconds before, with and after the faults."""
@@ -77,7 +75,6 @@ class World:
         self.members = [host for host in self.hosts.values() if host.serves]
         self.leader, self._term, self._electing = None, 0, False
         self.machine, self.rules = Machine().measured(), Rules(self)
-        self.machine.done(AdoptLevel(LEVEL))
         self.volumes = [f"v{n}" for n in range(count)]
         self.automatic = set(self.volumes[:-1])
         for name in self.hosts:
@@ -314,7 +311,7 @@ class World:
             self.operator(ReleaseClaim("default", id, holder.boot_id, 3))
 
     def _paste_device(self, host, other, seconds):
-        """The command of 0.2.0 takes another host's device. The host then fails."""
+        """The host gets another host's device, as only 0.2.0 could store that. The host then fails."""
         switch = self._devices[other.name][-1].switch
         if self.operator(PutFenceDevice(host.name, switch.program, switch.options)):
             self._strike(host, seconds)
@@ -326,7 +323,7 @@ class World:
             self.later(5, self._set_devices, *names)
             return
         for name in names:
-            self.apply(PutFenceDevice(name, "fence_apc", {"plug": name, "dead": "1"}))
+            self.apply(set_device(name, "fence_apc", {"plug": name, "dead": "1"}))
         for name in names:
             for command in self._devices[name]:
                 self.apply(command)
@@ -335,8 +332,7 @@ class World:
         """The operator checks the devices afterwards, and resumes failover."""
         if (data := self._backup) is not None and self.operator(BeginRestore("r", len(data), sha256(data).digest())):
             self.apply(RestorePiece("r", 1, data))
-            # During an upgrade the servers restore as release 0.3.0 did.
-            if self.operator((RestoreBackup, RestoreBackupV2)[self.state.index % 2]("r")):
+            if self.operator(RestoreBackup("r")):
                 self._set_devices(*self.hosts)
                 self.later(10, self._insist, PauseFailover(False))
 

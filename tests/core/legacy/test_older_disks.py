@@ -8,6 +8,7 @@ from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.kept.commands import ForgetKept, RestoreVolume
 from volstore.core.lifecycle.actions.first_use import CreateAtFirstUse
 from volstore.core.lifecycle.commands import DeleteVolume, ExpandVolume
+from volstore.core.store.levels import LEVEL
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 
 DB = "default", "db"
@@ -28,14 +29,14 @@ def old():
 
 
 def test_a_disk_that_was_only_registered_holds_its_name(old):
-    old.done(AdoptLevel(10))
+    old.done(AdoptLevel(LEVEL))
     assert "was deregistered" in old.first_use(class_name="plain").text
     old.done(RestoreVolume(*DB))
     assert old.read() == "rows"
 
 
 def test_such_a_disk_stays_forgotten_after_a_restore(old):
-    old.done(AdoptLevel(10))
+    old.done(AdoptLevel(LEVEL))
     old.done(ForgetKept(*DB))
     old.back_to(old.backup())
     assert old.first_use(class_name="plain").status == 200
@@ -46,22 +47,17 @@ def test_a_disk_that_has_had_another_id_since_is_not_kept(old, is_deleted):
     register(old, "renamed", "imported")
     if is_deleted:
         old.ask(DeleteVolume("default", "renamed"))
-    old.done(AdoptLevel(10))
+    old.done(AdoptLevel(LEVEL))
     assert old.kept() == []
 
 
-@pytest.mark.parametrize("level", [9, 10])
+@pytest.mark.parametrize("level", [9, LEVEL])
 def test_a_snapshot_knows_the_class_and_size_of_its_deleted_source(level):
     site = Site(level=level, states_no_capacity=True)
     site.made("rows", class_name="plain")
     site.ask(ExpandVolume(*DB, 50))
     site.snapshot("monday")
-    site.done(AdoptLevel(10))
+    site.done(AdoptLevel(LEVEL))
     site.ask(DeleteVolume(*DB, despite_snapshots=True))
     site.ask(CreateAtFirstUse("default", "again", snapshot="monday"))
     assert (site.read("again"), site.volume("again").requested_capacity_min) == ("rows", 50)
-
-
-def test_a_clone_of_a_volume_without_a_disk_is_no_empty_volume(site):
-    register(site, "db", "")
-    assert "no disk to clone" in site.do(CreateAtFirstUse("default", "copy", class_name="plain", clone="db")).text
