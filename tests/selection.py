@@ -20,7 +20,7 @@ RECENT_HOURS, RECENT_COMMITS = 8, 5
 
 ALWAYS = {
     "tests/releases/test_stored.py",  # What any release has stored opens whole.
-    "tests/releases/test_surface.py",  # What any release has offered is still there.
+    "tests/releases/test_surface.py",  # What the last release has offered is still there.
     "tests/releases/test_closed.py",  # A released version or level doesn't change.
     "tests/cluster/storage/test_journal_crashes.py",  # A crash loses no acknowledged write.
     "tests/process/test_cluster.py",  # Nor do real servers that are killed or paused.

@@ -206,8 +206,7 @@ _RESEND_EVERY = 0.25
 _OPEN_AGAIN = 2.0
 """Seconds after which a member asks again to open its session.
 
-A leader of an older version may drop the request without a reply. A leader of this version writes a repeated request to
-the log only once.
+The request or its reply may have been lost. A leader writes a repeated request to the log only once.
 """
 _OPENING = 0
 """The number that stands for a session's opening in refusals. Proposals are numbered from 1."""

@@ -71,7 +71,7 @@ class _Lack(NamedTuple):
 
 
 def read(meta: Mapping[str, str]) -> Extent | None:
-    """Read another member's extent from its handshake. None if it is missing (an older version) or invalid."""
+    """Read another member's extent from its handshake. None if it is missing or invalid."""
     parts = meta.get(_KEY, "").split(":")
     if len(parts) != 2 or not all(part.isascii() and part.isdecimal() and len(part) < 20 for part in parts):
         return None

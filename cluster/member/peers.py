@@ -119,8 +119,8 @@ class OutsidePeers:
         `inside` names the members that may vouch for it.
         """
         host = self._host
-        # No reason here may contain OTHER_DISK. A refused member of an older version would stop because of it, although
-        # that member may be the one that is up to date.
+        # No reason here may contain OTHER_DISK. A refused member would stop because of it, although that
+        # member may be the one that is up to date.
         if (name, incarnation) in host.engine.configuration.removed:
             return f"{name!r} was removed from this cluster: empty its data directory, and add it again"
         if not self._has_no_leader() and name not in self.admitted:
@@ -215,7 +215,7 @@ The member stops if it believes the refusal (`outsiders.refusal_counts`).
 """
 
 ECHOES = "echoes"
-"""A key in the handshake of members that send and accept "seen" messages (`reads.py`). Older versions do neither."""
+"""A member of 0.7 sends "seen" messages (`reads.py`) only to members whose handshake has this key."""
 
 
 class PeersHost(TransportHost, Protocol):
@@ -382,12 +382,13 @@ class Peers:
 
         It may be the member that the log names (see INTERNALS.md, hole "wiped disk"), or an outsider (`outsiders.py`).
         """
-        refuses = self._host.options.refuses
-        if refuses is not None and (unfit := refuses(name, meta)):
-            return unfit
-        engine = self._host.engine
+        engine, refuses = self._host.engine, self._host.options.refuses
         configuration = engine.configuration
         member = configuration.member(name)
+        if refuses is not None and (unfit := refuses(name, meta)):
+            if member is not None and self._is_its_disk(member, incarnation):
+                self.refused[name] = unfit
+            return unfit
         # A member whose removal isn't committed still counts. It may be elected without that entry, which undoes the
         # removal (Raft dissertation §4.1).
         staying = member or engine.configurations.staying(name, engine.commit_index)

@@ -13,7 +13,6 @@ from dataclasses import dataclass
 
 from cluster.api import NoLeader
 from cluster.member.context import MemberContext
-from cluster.member.peers import ECHOES, Peers
 from cluster.raft.messages import Frame
 from cluster.raft.progress import RoundTimes
 
@@ -287,9 +286,8 @@ class Echoes:
     Each follower gets at most one in half a heartbeat interval.
     """
 
-    def __init__(self, host: MemberContext, peers: Peers) -> None:
+    def __init__(self, host: MemberContext) -> None:
         self._host = host
-        self._peers = peers
         self._next: dict[str, float] = {}
 
     def answered(self, peer: str, term: int, round_: int) -> None:
@@ -297,6 +295,5 @@ class Echoes:
         host, engine, now = self._host, self._host.engine, self._host.loop.time()
         if not engine.leads or term != engine.term or now < self._next.get(peer, 0.0):
             return
-        if ECHOES in self._peers.last_meta(peer):
-            self._next[peer] = now + host.options.timing.heartbeat / 2
-            host.send(peer, ["seen", term, round_, engine.commit_index])
+        self._next[peer] = now + host.options.timing.heartbeat / 2
+        host.send(peer, ["seen", term, round_, engine.commit_index])

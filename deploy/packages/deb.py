@@ -95,7 +95,7 @@ def _describe(root: Path, version: str, architecture: str) -> None:
     )
     settings = [file.path for file in shipped.files("/lib/systemd/system") if file.path.is_relative_to("/etc")]
     _write(root / "DEBIAN/conffiles", "".join(f"{path}\n" for path in settings))
-    for script in ("postinst", "prerm", "postrm"):
+    for script in ("preinst", "postinst", "prerm", "postrm"):
         _write(root / "DEBIAN" / script, shipped.with_plugin_units((_HERE / "debian" / script).read_text()))
         (root / "DEBIAN" / script).chmod(0o755)
 

@@ -70,10 +70,8 @@ def test_a_backup_that_names_no_layout_is_read(bare: bool) -> None:
 
 
 def test_the_bare_layout_has_the_state_alone() -> None:
-    packed = pack(META, [STATE], BARE_LAYOUT)
-    found = entries(packed)
-    assert (found["state.bin"], json.loads(found["meta.json"])["Layout"]) == (STATE, 1)
-    assert unpack(packed) == (META, STATE)
+    said = json.loads(META.encode()) | {"Layout": BARE_LAYOUT}
+    assert unpack(summed({"meta.json": json.dumps(said).encode(), "state.bin": STATE})) == (META, STATE)
 
 
 @pytest.mark.parametrize(("layout", "text"), [(3, "layout 3, this volstore reads 1 and 2"), (1, "have layout 1")])

@@ -35,7 +35,7 @@ def entries(packed: bytes) -> dict[str, bytes]:
 
 def forged(meta: BackupMeta, state: bytes) -> bytes:
     """A backup with this content, whose sums and size are correct."""
-    described = replace(meta, size=len(state)).encode(BARE_LAYOUT)
+    described = json.dumps(json.loads(replace(meta, size=len(state)).encode()) | {"Layout": BARE_LAYOUT}).encode()
     sums = "".join(f"{sha256(d).hexdigest()}  {n}\n" for n, d in (("meta.json", described), ("state.bin", state)))
     return archive({"meta.json": described, "state.bin": state, "SHA256SUMS": sums.encode()})
 

@@ -8,7 +8,9 @@ from collections.abc import AsyncIterator
 import pytest
 import structlog
 
+from tests.http.cluster_admin import OneNode
 from tests.http.registry import InProcessRegistry
+from volstore.api.operator.endpoints import operator_routes
 from volstore.api.routes import api_server
 from volstore.http.server.settings import HttpSettings
 from volstore.server.sample import sample_nodes
@@ -21,7 +23,7 @@ async def registry(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[InProcessRe
     registry = InProcessRegistry()
     for command in sample_nodes():
         registry.apply(command)
-    server = api_server(registry, HttpSettings(deadline=0.3))
+    server = api_server(registry, HttpSettings(deadline=0.3), operator_routes(OneNode()))
     monkeypatch.setenv("VOLSTORE_ADDR", await server.start("127.0.0.1", 0))
     yield registry
     await server.stop()

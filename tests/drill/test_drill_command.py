@@ -101,7 +101,7 @@ def test_a_killed_leader_costs_nothing_but_time_and_a_report_says_so(tmp_path: P
     assert process.returncode == 0, result
     assert result["passed"] is True
     assert result["seed"] == 7
-    assert f"election time-out is {INSTALLED.seconds:g} s (election_timeout_max)" in result["about"]
+    assert f"election time-out is {INSTALLED:g} s (election_timeout_max)" in result["about"]
     folder = tmp_path / "report"
     assert json.loads((folder / "result.json").read_text()) == result
     assert (folder / "report.html").read_text().startswith("<!doctype html>")

@@ -11,15 +11,13 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.drill.histories import ANY, EXCLUSIVE, KEPT, LINEARIZABLE, ONCE, ORDER
-from tests.process.agents import START_LIMIT, Agent, agents, until
-from tests.process.builds import release
+from tests.drill.histories import ANY, KEPT, LINEARIZABLE, ORDER
+from tests.process.agents import Agent, agents, until
 from volstore.core.store.outcomes import CAPACITY, KEPT_FOR
 from volstore.drill.checks.final_state import read_finals
 from volstore.drill.checks.outage import outages
@@ -117,31 +115,6 @@ async def test_writes_are_repeated_under_their_key_and_volumes_of_their_own_are_
         finally:
             await exchange.close()
         assert (left.json(), plugin.json()) == ([], [])
-
-
-async def test_release_0_6_is_drilled_without_cas_and_its_two_faults_of_releases_are_found(tmp_path: Path) -> None:
-    """There a late copy of a release frees a later claim, and the copy of an applied release may be answered 404."""
-    with agents(tmp_path, 1) as nodes:
-        nodes[0].tree = release("92799699")
-        nodes[0].start()
-        load = Load(as_nodes(nodes), LoadSettings(clients=8, pause=0.01), 1, clock())
-        await load.start(START_LIMIT)
-
-        def has_met_both() -> bool:
-            copies = [r for r in load.requests if r.kind is Kind.RELEASE and r.repeats]
-            return len(copies) > 150 and any(copy.status == 404 for copy in copies)
-
-        await until(has_met_both, what="many late copies")
-        await load.stop()
-        finals = await read_finals(as_nodes(nodes), Access(), load.prefix)
-        exchange = Exchange(Access())
-        try:
-            assert await remove_volumes(exchange, as_nodes(nodes), 10.0) == ""
-        finally:
-            await exchange.close()
-    checks = judge(load.requests, finals, [], replace(ANY, failed_requests=0), [], load.left_out)
-    assert {check.name for check in checks if not check.passed} == {ONCE, EXCLUSIVE}
-    assert "the load goes without cas" in checks[0].detail
 
 
 class Overtaken(Exchange):

@@ -5,36 +5,28 @@ from dataclasses import replace
 import pytest
 
 from volstore.drill.scenario import ScenarioError, find, read, shipped
-from volstore.drill.timeouts import ElectionTimeout, fitted, throw_away_settings, timeout_of
+from volstore.drill.timeouts import fitted, throw_away_settings
 
 OWN = 'about = "Mine."\n[[steps]]\nfault = "pause"\ntarget = "leader"\nlasts = "2s"\n[objective]\nwhy = "a test"\n'
 
 
-@pytest.mark.parametrize(
-    ("told", "seconds", "source"),
-    [
-        ({"election_timeout_min": 1.5, "election_timeout_max": 2.0}, 2.0, "election_timeout_max"),
-        ({"election_timeout_min": 1.5}, 3.0, "taken as twice election_timeout_min, because s1 is too old"),
-        ({}, 0.6, "taken as the default, because s1 is too old"),
-    ],
-)
-def test_the_report_says_where_the_time_out_of_each_release_comes_from(told, seconds, source):
-    scenario = fitted(find("leader-pause"), timeout_of({"name": "s1", **told}))
-    assert (scenario.objective.write_outage, scenario.objective.read_outage) == (2 * seconds, 2 * seconds)
-    assert f"election time-out is {seconds:g} s ({source}" in scenario.about
+def test_the_report_names_the_time_out_that_the_objectives_follow():
+    scenario = fitted(find("leader-pause"), 2.0)
+    assert (scenario.objective.write_outage, scenario.objective.read_outage) == (4, 4)
+    assert "election time-out is 2 s (election_timeout_max)" in scenario.about
 
 
 @pytest.mark.parametrize("name", ["leader-kill", "leader-pause", "leader-partition", "one-way-partition", "disk-full"])
 @pytest.mark.parametrize("seconds", [0.2, 0.6, 3, 20])
 def test_a_cluster_cannot_pass_by_waiting_for_its_old_leader(name, seconds):
-    scenario = fitted(find(name), ElectionTimeout(seconds))
+    scenario = fitted(find(name), seconds)
     shortest = min(step.lasts for step in scenario.steps if step.target == "leader")
     assert find(name).objective.write_outage <= scenario.objective.write_outage < min(shortest, scenario.load.timeout)
 
 
 def test_objectives_without_the_key_stay_as_written():
     for scenario in (find("rolling-restart"), read("own", "own.toml", f'{OWN}write_outage = "1s"')):
-        made = fitted(scenario, ElectionTimeout(3))
+        made = fitted(scenario, 3)
         assert replace(made, about=scenario.about) == scenario
         assert made.about.endswith("the objectives don't depend on it.")
 
@@ -61,7 +53,7 @@ def test_every_shipped_scenario_has_the_installed_time_outs():
 
 def test_an_outage_that_is_not_judged_stays_so():
     scenario = read("own", "own.toml", f'{OWN}write_outage = "1s"\nelection_timeouts = 2')
-    objective = fitted(scenario, ElectionTimeout(3)).objective
+    objective = fitted(scenario, 3).objective
     assert (objective.write_outage, objective.read_outage) == (6, None)
 
 

@@ -43,14 +43,14 @@ def test_a_cluster_from_setup_passes_the_drills_of_its_printed_file(lab):
 
     results = [json.loads(path.read_text()) for path in sorted(lab.directory.glob("volstore-drills/*/result.json"))]
     assert {result["scenario"]: result["configuration"]["objective"]["write_outage"] for result in results} == {
-        "leader-kill": 2 * INSTALLED.seconds,
-        "leader-partition": 2 * INSTALLED.seconds,
-        "leader-pause": 2 * INSTALLED.seconds,
+        "leader-kill": 2 * INSTALLED,
+        "leader-partition": 2 * INSTALLED,
+        "leader-pause": 2 * INSTALLED,
         "rolling-restart": 0.6,
     }
     excused = () if os.environ.get("QUIET_MACHINE") else _TIMED
     for result in results:
         assert [check for check in result["checks"] if not (check["passed"] or check["name"].startswith(excused))] == []
         assert {fault["verdict"] for fault in result["faults"]} == {"proven"}
-        assert f"election time-out is {INSTALLED.seconds:g} s" in result["about"]
+        assert f"election time-out is {INSTALLED:g} s" in result["about"]
         assert len({event["node"] for event in result["events"] if event["what"] == "leader"} - {None}) > 1

@@ -11,7 +11,7 @@ from tests.hosts.lab import until
 from tests.invitations import with_tokens
 from volstore import shipped
 
-CONTROL = "Package: volstore\nVersion: 1\nArchitecture: all\nMaintainer: volstore\nDescription: units and scripts\n"
+CONTROL = "Package: volstore\nVersion: {}\nArchitecture: all\nMaintainer: volstore\nDescription: units and scripts\n"
 UNITS = ("volstore", "volstore-node", "volstore-dir")
 ENABLED = "find /etc/systemd/system -path '*.wants/volstore*'"
 
@@ -20,8 +20,8 @@ def states(host):
     return set(host.run("systemctl is-active volstore volstore-node volstore-dir").stdout.split())
 
 
-def install(host):
-    host.write("/root/package/DEBIAN/control", CONTROL)
+def install(host, version="1"):
+    host.write("/root/package/DEBIAN/control", CONTROL.format(version))
     for script in (CHECKOUT / "deploy/packages/debian").glob("p*"):
         host.write(f"/root/package/DEBIAN/{script.name}", shipped.with_plugin_units(script.read_text()), "755")
     host.sh("cd /root; cp --parents /lib/systemd/system/volstore* package; dpkg-deb -b package; dpkg -i package.deb")
@@ -76,6 +76,20 @@ def test_an_upgrade_restarts_all_but_the_service_and_no_server_that_the_majority
     for forbidden, restarted in (("*", set()), ("volstore", set(UNITS) - {"volstore"}), ("volstore-*", {"volstore"})):
         forbid(a, forbidden)
         assert restarted_by_upgrade(a)[0] == restarted
+
+
+def test_a_package_that_skips_a_release_is_refused_until_the_old_programs_are_stopped(lab):
+    install(host := lab.host("a"), "0.6.0-1")
+    typed(host, f"volstore setup server --host {host.address} --plugin dir")
+    host.write("/root/package/DEBIAN/control", CONTROL.format("0.8.0-1"))
+    refused = host.run("cd /root; dpkg-deb -b package; dpkg -i package.deb")
+    assert (refused.returncode, "Either upgrade all hosts to 0.7.1 first" in refused.stdout) == (1, True)
+    assert host.sh("dpkg-query -W -f '${Version} ${Status}' volstore") == "0.6.0-1 install ok installed"
+    assert states(host) == {"active"}
+
+    stop = re.search("`(systemctl stop .*?)`", refused.stdout)[1]
+    host.sh(f"{stop}; dpkg -i /root/package.deb; {stop.replace('stop', 'start')}")
+    until(lambda: host.run("unset VOLSTORE_ADDR; volstore operator health").returncode == 0, "the cluster is healthy")
 
 
 def test_the_units_start_again_after_a_removal_as_by_an_upgrade_of_debian_and_only_a_purge_disables_them(lab):

@@ -13,7 +13,7 @@ import pytest
 from tests.hosts import wrecks
 from tests.hosts.lab import until
 from tests.hosts.services import hosts, service
-from tests.process.builds import RELEASES, release
+from tests.process.builds import LAST_RELEASE, release
 
 __all__ = ["hosts", "service"]
 
@@ -193,10 +193,9 @@ def test_the_owner_can_stop_docker_on_the_holder_and_install_names_a_docker_that
         a.sh("mv /run/elsewhere.pid /run/docker.pid")
 
 
-def test_a_unit_of_0_6_0_does_not_differ_from_a_new_unit_with_the_same_script(hosts, service):
+def test_a_unit_of_the_last_release_does_not_differ_from_a_new_unit_with_the_same_script(hosts, service):
     a, b = hosts
-    commit = next(one.commit for one in RELEASES if one.version == "0.6.0")
-    shutil.copytree(release(commit), service.lab.shared / "release", symlinks=True)
+    shutil.copytree(release(LAST_RELEASE), service.lab.shared / "release", symlinks=True)
     a.write(
         f"/etc/systemd/system/{service.unit}.service.d/old.conf",
         "[Service]\nEnvironment=PYTHONPATH=/srv/shared/release",

@@ -1,4 +1,5 @@
-"""An old cluster is upgraded host by host, as docs/guides/install.md says, while a replicated volume is used."""
+"""A cluster is upgraded while a replicated volume is used: host by host from the last release, and all at once from
+older releases, for the sake of what those have left on the hosts."""
 
 import compileall
 import contextlib
@@ -9,6 +10,7 @@ from tests.machines.cluster import Cluster
 from tests.machines.lab import Lab, at_once
 from tests.machines.replicas import PATH, VOLUME, Replicas
 from tests.machines.test_replicas_room import taken
+from tests.process.builds import LAST_RELEASE
 from tests.releases.trees import check_out
 
 _SWITCH = "sed -i '1c {}' /opt/volstore/lib/*/site-packages/lab.pth; sync"
@@ -66,14 +68,21 @@ def upgrade_server(cluster):
     cluster.start_server()
 
 
+def upgrade_all_at_once(replicas, hosts):
+    """The way that docs/reference/releases.md gives for skipping a release."""
+    for host in hosts:
+        replicas.on(host, "systemctl stop volstore-node")
+    upgrade_server(replicas.cluster)
+    script = f"{_SWITCH.format('/opt/source')}; volstore setup restart; systemctl start volstore-node"
+    at_once(*(partial(replicas.on, host, script) for host in hosts))
+
+
 def test_an_upgrade_from_0_5_0_copies_nothing_whole_and_protects_the_attached_copies(guest_image, tmp_path):
     with running_release("88767761", guest_image, tmp_path) as replicas:
         holder, other = hosts = replicas.settle()
         run, before = replicas.writes(holder), [replicas.whole_resyncs(host) for host in hosts]
-        upgrade_server(replicas.cluster)
-        for host in (other, holder):
-            upgrade(replicas, host)
-            assert (replicas.settle(), replicas.writes(holder)) == (hosts, run)
+        upgrade_all_at_once(replicas, hosts)
+        assert (replicas.settle(), replicas.writes(holder)) == (hosts, run)
         assert [replicas.whole_resyncs(host) for host in hosts] == before
         for restart, expected in ((other.boot, 1), (holder.reboot, 0)):
             restart()
@@ -82,31 +91,34 @@ def test_an_upgrade_from_0_5_0_copies_nothing_whole_and_protects_the_attached_co
 
 
 def test_the_writer_outlasts_each_upgrade_and_fails_over_between_the_releases(guest_image, tmp_path):
-    with running_release("9c88811d", guest_image, tmp_path) as replicas:
-        cluster = replicas.cluster
+    with running_release(LAST_RELEASE, guest_image, tmp_path) as replicas:
         holder, other = hosts = replicas.settle()
-        run, renewing = replicas.writes(holder), f"volstore volume copy replace {VOLUME} {other.name} {other.name}"
-        assert "only while its host is switched off" in cluster.run(renewing).stdout
-        replicas.on(holder, f"cd {PATH}; yes | head -c 24M >large; sync -f .; rm large; sync -f .")
-
-        upgrade_server(cluster)
-        replicas.until(lambda: "upgrade that node" in cluster.run(renewing).stdout, "the new level is in use")
+        run = replicas.writes(holder)
         upgrade(replicas, holder)
         assert (replicas.settle(), replicas.writes(holder)) == (hosts, run)
-        replicas.hub(renewing)
+        upgrade_server(replicas.cluster)
         assert (replicas.settle(), replicas.writes(holder)) == (hosts, run)
 
         for _ in hosts:
             fails_over(replicas)
         run = replicas.writes(holder)
-        assert all(taken(replicas, host, VOLUME) > 24 for host in hosts)
         upgrade(replicas, other)
-        # No host has booted, and the copy that release 0.4.0 has renewed may take its full size.
-        replicas.until(lambda: all(taken(replicas, host, VOLUME) < 16 for host in hosts), "both pools have room back")
         assert (replicas.settle(), replicas.writes(holder)) == (hosts, run)
         fails_over(replicas)
         replicas.compare_copies()
         replicas.until(lambda: VOLUME not in replicas.problems(), "health doesn't name the volume")
+
+
+def test_an_upgrade_from_0_4_0_gives_both_pools_their_room_back(guest_image, tmp_path):
+    with running_release("9c88811d", guest_image, tmp_path) as replicas:
+        holder, _ = hosts = replicas.settle()
+        run = replicas.writes(holder)
+        replicas.on(holder, f"cd {PATH}; yes | head -c 24M >large; sync -f .; rm large; sync -f .")
+        assert all(taken(replicas, host, VOLUME) > 24 for host in hosts)
+        upgrade_all_at_once(replicas, hosts)
+        replicas.until(lambda: all(taken(replicas, host, VOLUME) < 16 for host in hosts), "both pools have room back")
+        assert (replicas.settle(), replicas.writes(holder)) == (hosts, run)
+        replicas.compare_copies()
 
 
 def test_an_upgrade_from_0_6_0_takes_its_watchdog_away_and_leaves_the_owners(guest_image, tmp_path):
@@ -118,9 +130,7 @@ def test_an_upgrade_from_0_6_0_takes_its_watchdog_away_and_leaves_the_owners(gue
         at_once(*(partial(replicas.on, host, "volstore setup node --reset-on-failure") for host in hosts))
         replicas.until(lambda: replicas.on(a, showing).strip() == "2min", "release 0.6.0 has set the watchdog")
         run = replicas.writes(a)
-        upgrade_server(replicas.cluster)
-        for host in hosts:
-            replicas.on(host, f"{_SWITCH.format('/opt/source')}; volstore setup restart")
+        upgrade_all_at_once(replicas, hosts)
         assert [replicas.on(host, showing).strip() for host in hosts] == ["0", "5min"]
         assert (replicas.settle(), replicas.writes(a)) == (hosts, run)
         fails_over(replicas)

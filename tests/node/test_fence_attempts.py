@@ -8,13 +8,13 @@ import pytest
 
 from volstore.node.fencing import FenceWork
 from volstore.node.plugins.fence_programs import FAILED, OFF, ON, FenceResult
-from volstore.protocol.work import FenceAttempt, FenceDevice, Fencing, Work
+from volstore.protocol.work import FenceAttempt, FenceDevice, Fencing, Switch, Work
 
 NOW, LEASE = 100, 30
 
 
 def attempt(number=1, **more):
-    device = FenceDevice(node_id="a", program="fence_virsh")
+    device = FenceDevice(node_id="a", program="fence_virsh", groups=[[Switch(program="fence_virsh")]])
     return FenceAttempt(id="f", attempt=number, device=device, lease_ns=LEASE * 10**9, **more)
 
 

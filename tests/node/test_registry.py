@@ -49,7 +49,7 @@ async def test_a_poll_leaves_a_member_that_has_fallen_silent(monkeypatch: pytest
             await asyncio.Event().wait()
         if server == "http://a:1" and polled.is_set():
             raise Unreachable("no answer")
-        return Answer(server, 200, {}, b'{"Index": 2}')
+        return Answer(server, 200, {}, b'{"Index": 2, "Members": []}')
 
     monkeypatch.setattr(OverAiohttp, "send", send)
     async with of_two_members() as registry, asyncio.timeout(10):
@@ -65,7 +65,7 @@ async def test_a_poll_leaves_a_member_that_has_fallen_silent(monkeypatch: pytest
 @pytest.mark.parametrize("absence", ["cut off", "paused"])
 async def test_a_host_that_was_away_polls_again_to_learn_of_a_fence(monkeypatch, absence):
     """A paused guest misses no heartbeat that it knows of, but the servers have marked it down meanwhile."""
-    polled, node = asyncio.Event(), {"NodeModifyIndex": 5}
+    polled, node = asyncio.Event(), {"NodeModifyIndex": 5, "Members": []}
 
     async def send(self, server, request):
         if "/work" in request.target:

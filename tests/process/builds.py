@@ -14,7 +14,7 @@ from typing import NamedTuple
 import pytest
 
 from tests.releases.trees import check_out
-from volstore.core.store.levels import LEVEL
+from volstore.core.store.levels import FLOOR, LEVEL
 
 HERE = Path(__file__).parents[2]
 
@@ -41,6 +41,10 @@ VERSION = tomllib.loads((HERE / "pyproject.toml").read_text())["project"]["versi
 FIRST_RELEASE, LAST_RELEASE = RELEASES[0].commit, RELEASES[-1].commit
 OLDER_RELEASES = [one.commit for one in RELEASES if one.version != VERSION]
 """The releases from which this tree is an upgrade. The last release is left out while this tree is that release."""
+PEERS = [one.commit for one in RELEASES if one.commit in OLDER_RELEASES and one.level >= FLOOR]
+"""The older releases that may run beside this tree."""
+TOO_OLD = [one.commit for one in RELEASES if one.level < FLOOR]
+"""The releases of which only the data must still open."""
 OF_THIS_LEVEL = [one.commit for one in RELEASES if one.commit in OLDER_RELEASES and one.level == LEVEL]
 """The older releases to which an owner can go back from this tree."""
 OPEN_LEVEL = max(LEVEL, RELEASES[-1].level + 1)
@@ -87,11 +91,15 @@ _NEXT = {
 
 @cache
 def release(commit: str) -> Path:
-    """The code of a release, from git's history."""
+    """The code of a release, from git's history. The release reports its own version, and not the installed one."""
     try:
-        return check_out(commit, _folder(), "cluster", "volstore")
+        tree = check_out(commit, _folder(), "cluster", "volstore")
     except (FileNotFoundError, subprocess.CalledProcessError):
         pytest.skip(f"there is no git, or no commit {commit} in its history")
+    (version,) = (one.version for one in RELEASES if one.commit == commit)
+    (about := tree / f"volstore-{version}.dist-info").mkdir()
+    (about / "METADATA").write_text(f"Metadata-Version: 2.1\nName: volstore\nVersion: {version}\n")
+    return tree
 
 
 @cache

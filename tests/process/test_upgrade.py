@@ -9,8 +9,8 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.process.agents import Agent, agents, formed, get, ready, until, volume
-from tests.process.builds import FIRST_RELEASE, next_build, release, this_build
+from tests.process.agents import Agent, formed, get, ready, until, volume
+from tests.process.builds import next_build, this_build
 from tests.process.clusters import calm, joining, loaded, members, more, quiet, registered
 from tests.process.upgrades import OFTEN, cluster, started, turned
 from volstore.backup.archive import unpack
@@ -122,18 +122,6 @@ async def test_either_build_joins_a_cluster_of_the_other_until_that_used_what_is
         late = await joined(session, nodes, old, "s4")
         await until(lambda: "upgrade 's4' first" in late.output(), what="the refusal of an older build")
         assert set(await members(session, first)) == {"s1", "s2"}
-
-
-async def test_a_member_below_the_floor_is_refused_and_returns_once_it_is_upgraded(tmp_path: Path) -> None:
-    async with cluster(tmp_path, this_build(), 3) as (nodes, session):
-        assert await asyncio.to_thread(nodes[2].stop) == 0
-        with agents(tmp_path / "old", 1) as (old,):
-            old.folder.mkdir()
-            old.name, old.raft, old.servers, old.tree = "s3", nodes[2].raft, nodes[2].servers, release(FIRST_RELEASE)
-            old.start()
-            await until(lambda: "stop 's3', upgrade it" in old.output(), what="the refusal")
-            assert not await ready(session, old)
-        await started(session, nodes, nodes[2], this_build())
 
 
 async def test_a_restarted_server_uses_its_level_while_a_member_is_away(tmp_path: Path) -> None:

@@ -46,10 +46,13 @@ class LiveNode:
 
     def done(self, tree, line):
         ended = self.run(tree, line)
-        assert ended.returncode == 0, (line, ended.stderr, (self.folder / "log").read_text()[-3000:])
+        assert ended.returncode == 0, (line, ended.stderr, self.log()[-3000:])
         return ended.stdout
 
-    def start(self, tree):
+    def log(self):
+        return (self.folder / "log").read_text()
+
+    def launch(self, tree):
         """Start the plugin and the node agent of this tree, in place of those that run."""
         self.stop()
         agent = f"node run --name h1 --plugin dir={self.folder}/csi.sock {self.socket}"
@@ -63,6 +66,10 @@ class LiveNode:
         self._start_process(tree, f"plugin dir {self.folder}/volumes --socket {self.folder}/csi.sock")
         until(self._plugin_listens, "the plugin listens", 180)
         self._start_process(tree, agent)
+
+    def start(self, tree):
+        """As `launch`, and wait until the node works."""
+        self.launch(tree)
         until(lambda: self.run(tree, f"mounts {self.socket}").returncode == 0, "the agent serves", 180)
         schedulable = "plugin status -t {{.NodesHealthy}} dir"
         until(lambda: self.run(tree, schedulable).stdout.strip() == "1", "the plugin is healthy", 180)

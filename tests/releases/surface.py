@@ -77,6 +77,14 @@ def breaks(was, now, place):
             yield f"{here}: was {before}, is {after}"
 
 
+def is_named_in(changelog, loss):
+    """Whether the changelog names, between backquotes, the thing that a text of `breaks` is about."""
+    quoted = " ; ".join(re.findall("`([^`]*)`", " ".join(changelog.split())))
+    _, subject, *details = loss.partition(": ")[0].split(" / ")
+    subject = re.sub("^volstore |^[A-Z]+ ", "", subject).replace("{}", ":id")
+    return all(re.search(rf"(?<![\w.-]){re.escape(name)}(?![\w-])", quoted) for name in (subject, *details[-1:]))
+
+
 def _still_fits(name, before, after):
     if name == "fewest arguments":
         return after <= before

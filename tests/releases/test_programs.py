@@ -1,5 +1,5 @@
-"""Shell scripts that users wrote for a release. Each runs on that release and on this tree, with a real server, node
-agent and directory plugin, and on a terminal, as if its author had started it by hand."""
+"""Shell scripts that users wrote for the last release. Each runs on that release and on this tree, with a real server,
+node agent and directory plugin, and on a terminal, as if its author had started it by hand."""
 
 import json
 from contextlib import ExitStack
@@ -8,13 +8,16 @@ from functools import cache
 import pytest
 
 from tests.csi.world import needs_root
-from tests.process.builds import release
+from tests.process.builds import LAST_RELEASE, release
 from tests.releases import trees
 from tests.releases.site import QUOTA, running
 
-pytestmark = [needs_root, pytest.mark.xdist_group("programs")]
+pytestmark = [
+    needs_root,
+    pytest.mark.xdist_group("programs"),
+    pytest.mark.parametrize("commit", [LAST_RELEASE, "here"]),
+]
 
-V_0_2_0, V_0_3_0, V_0_4_0 = "cc3796d3", "91cd7c68", "9c88811d"
 WRITABLE = {"RequestedCapabilities": [{"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}]}
 
 
@@ -29,11 +32,6 @@ def sites(tmp_path_factory):
         )
 
 
-def written_for(*commits):
-    return pytest.mark.parametrize("commit", [*commits, "here"])
-
-
-@written_for(V_0_2_0)
 def test_a_loop_of_registers_and_deregisters(sites, commit):
     site = sites(commit)
     token = site.token_of("ci")
@@ -47,7 +45,6 @@ def test_a_loop_of_registers_and_deregisters(sites, commit):
         disk.rmdir()
 
 
-@written_for(V_0_2_0)
 def test_a_namespace_is_made_again(sites, commit):
     site = sites(commit)
     site.script(
@@ -73,7 +70,6 @@ def test_a_namespace_is_made_again(sites, commit):
     )
 
 
-@written_for(V_0_2_0)
 def test_the_class_of_the_readme_is_torn_down(sites, commit):
     sites(commit).script(
         """
@@ -87,7 +83,6 @@ def test_the_class_of_the_readme_is_torn_down(sites, commit):
     )
 
 
-@written_for(V_0_2_0)
 def test_a_class_with_a_time_out_serves_every_namespace(sites, commit):
     sites(commit).script(
         """
@@ -100,14 +95,12 @@ def test_a_class_with_a_time_out_serves_every_namespace(sites, commit):
     assert sites(commit).ask("GET", "/v1/class/patient")["Namespaces"] == ["*"]
 
 
-@written_for(V_0_2_0)
 def test_a_node_is_fenced_without_a_terminal(sites, commit):
     site, id = sites(commit), "00000002-1111-2222-3333-000000000002"
     site.ask("PUT", f"/v1/node/{id}", {"Name": "gone", "Status": "down", "ManagesVolumes": True, "SecretID": id[::-1]})
     site.script(f"volstore node fence {id} < /dev/null")
 
 
-@written_for(V_0_3_0, V_0_4_0)
 def test_emptying_the_bin_destroys_no_kept_disk(sites, commit):
     site = sites(commit)
     site.script(
@@ -121,7 +114,7 @@ def test_emptying_the_bin_destroys_no_kept_disk(sites, commit):
         for id in $(volstore volume bin list | awk 'NR > 1 { print $1 }'); do volstore volume bin empty --yes $id; done
         volstore volume delete --yes b
         volstore volume bin empty --yes
-        volstore volume kept list --json > left
+        volstore volume bin list --kept --json > left
         """
     )
     (left,) = json.loads((site.node.folder / "left").read_text())
@@ -132,7 +125,6 @@ def test_emptying_the_bin_destroys_no_kept_disk(sites, commit):
     )
 
 
-@written_for(V_0_3_0)
 def test_the_user_of_a_runbook_can_say_no(sites, commit):
     site, id = sites(commit), "00000003-1111-2222-3333-000000000003"
     site.ask("PUT", f"/v1/node/{id}", {"Name": "far", "Status": "down", "ManagesVolumes": True, "SecretID": id[::-1]})
@@ -146,7 +138,7 @@ def test_the_user_of_a_runbook_can_say_no(sites, commit):
         volstore volume delete --yes deleted
         volstore volume deregister kept
         volstore volume bin empty deleted && exit 1
-        volstore volume kept delete kept && exit 1
+        volstore volume bin empty --kept kept && exit 1
         volstore node fence --force {id} && exit 1
         volstore operator snapshot restore before.snap && exit 1
         volstore namespace status runbook
@@ -158,7 +150,6 @@ def test_the_user_of_a_runbook_can_say_no(sites, commit):
     assert not site.ask("GET", f"/v1/node/{id}/volumes")["Fenced"]
 
 
-@written_for(V_0_3_0)
 def test_a_deregistered_volume_is_erased(sites, commit):
     site = sites(commit)
     disks = set((site.node.folder / "volumes").glob("vol-*"))
@@ -169,9 +160,9 @@ def test_a_deregistered_volume_is_erased(sites, commit):
         echo 'class "binned" { plugin_id = "dir"  keep_deleted = "1h" }' | volstore class apply -
         volstore volume create v --class binned
         volstore volume deregister v
-        volstore volume bin empty v || { volstore volume kept delete v; volstore volume bin empty v; }
+        volstore volume bin empty --kept v
         """,
-        answers="yy",
+        answers="y",
     )
     assert site.ask("GET", "/v1/volumes/kept?namespace=erased") == []
     assert set((site.node.folder / "volumes").glob("vol-*")) == disks

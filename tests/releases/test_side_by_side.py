@@ -1,9 +1,7 @@
-"""The real releases, from git's history, beside this tree: their command lines, and a rolling upgrade."""
+"""The releases that may run beside this tree, from git's history: their command lines, and a rolling upgrade."""
 
 import asyncio
 import json
-import subprocess
-import sys
 import time
 from contextlib import contextmanager
 
@@ -13,7 +11,7 @@ from tests.csi.world import needs_root
 from tests.csi.world import until as wait_until
 from tests.process import builds
 from tests.process.agents import PLUGIN, digests_agree, get, until, volume
-from tests.process.builds import FIRST_RELEASE, LAST_RELEASE, OLDER_RELEASES, release, this_build, with_a_new_fact
+from tests.process.builds import LAST_RELEASE, PEERS, release, this_build, with_a_new_fact
 from tests.process.clusters import calm, loaded, more, quiet, registered
 from tests.process.upgrades import cluster, started, turned
 from tests.releases import trees
@@ -31,10 +29,9 @@ VOLUME = {
     "plugin_id": PLUGIN,
     "capability": [{"access_mode": "single-node-writer", "attachment_mode": "file-system"}],
 }
-"""A volume file in JSON: a31797f reads HCL with a library that this version doesn't install."""
 
 
-@pytest.mark.parametrize("commit", trees.RELEASES)
+@pytest.mark.parametrize("commit", PEERS)
 def test_the_command_line_of_a_release_works_with_our_server(commit, tmp_path):
     tree, token = release(commit), ""
     with trees.server(trees.HERE, tmp_path, "--name", "s1", "--acl-enabled", "--min-heartbeat-ttl", "1h") as server:
@@ -95,17 +92,6 @@ def test_the_command_line_of_a_release_works_with_our_server(commit, tmp_path):
         assert server.ask("GET", "/v1/volume/csi/disk", token=token)[1]["Name"] == "a disk"
 
 
-def test_restart_plan_names_the_steps_of_an_upgrade_from_the_first_release(tmp_path):
-    with trees.server(release(FIRST_RELEASE), tmp_path, "--name", "s1") as server:
-        command = [sys.executable, "-m", "volstore", "operator", "restart-plan", "--run", "touch restarted"]
-        variables = trees.environment(trees.HERE) | {"VOLSTORE_ADDR": f"http://127.0.0.1:{server.port}"}
-        refused = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, timeout=120)
-    assert refused.returncode == 1
-    assert "the first release runs on s1" in refused.stderr
-    assert "volstore operator encrypt" in refused.stderr
-    assert not (tmp_path / "restarted").exists()
-
-
 async def serves_claims(session, server, id):
     """A volume's life, which needs the commands that both builds know."""
     for method, path, body in (
@@ -128,13 +114,9 @@ SCRIPTED = (
 """Common commands whose columns, names of fields and exit codes must stay. New columns may follow the old ones."""
 
 
-BEFORE_MEASURING = "1db1853f"
-"""This release differs from the later ones in `mounts` once a volume is measured, and their columns hold."""
-
-
-def scripted(node, tree, commit):
+def scripted(node, tree):
     later = (f"mounts {node.socket}", "class list", "node status --output wide", "node status h1", "node volumes h1")
-    ended = {line: node.run(tree, line) for line in (*SCRIPTED, *(later if commit != BEFORE_MEASURING else ()))}
+    ended = {line: node.run(tree, line) for line in (*SCRIPTED, *later)}
     return {line: (done.returncode, *shape(done.stdout)) for line, done in ended.items()}
 
 
@@ -148,20 +130,18 @@ def wait_until_measured(node, tree):
 
 
 @contextmanager
-def a_live_mount(servers, commit, old, new):
+def a_live_mount(servers, old, new):
     """A volume stays mounted and is written while the block upgrades the servers, and then its node is upgraded."""
     with live_node([server.url for server in servers]) as node:
         node.start(old)
         node.mount(old)
-        if commit != BEFORE_MEASURING:
-            wait_until_measured(node, old)
-        before = scripted(node, old, commit)
+        wait_until_measured(node, old)
+        before = scripted(node, old)
         with node.writing():
             yield
             node.start(new)
-        if commit != BEFORE_MEASURING:
-            wait_until_measured(node, new)
-        for line, (code, columns, names) in scripted(node, new, commit).items():
+        wait_until_measured(node, new)
+        for line, (code, columns, names) in scripted(node, new).items():
             old_code, old_columns, old_names = before[line]
             assert (code, columns[: len(old_columns)], old_names - names) == (old_code, old_columns, set()), line
         node.done(new, f"unmount {node.socket} live")
@@ -193,11 +173,11 @@ async def lead(session, server):
 
 @needs_root
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("commit", [one for one in OLDER_RELEASES if one not in (FIRST_RELEASE, *builds.OF_THIS_LEVEL)])
+@pytest.mark.parametrize("commit", [one for one in PEERS if one not in builds.OF_THIS_LEVEL])
 async def test_a_rolling_upgrade_fails_no_write_keeps_mounts_and_changes_no_output(commit, tmp_path):
     old, new = release(commit), this_build()
     async with cluster(tmp_path, old, 3) as (servers, session):
-        with a_live_mount(servers, commit, old, new):
+        with a_live_mount(servers, old, new):
             async with loaded(session, servers) as load:
                 first = servers[0]  # It goes back once, while the cluster is still mixed.
                 await turn_in_order(session, servers, load, (first, first, *servers), old, new)

@@ -1,61 +1,62 @@
-"""Nothing that a release offered is gone: kinds of commands, command lines, settings, routes, metrics, Python names."""
+"""What the last release offered is still there, unless the changelog has its upgrade step: command lines, settings,
+routes, metrics and Python names. The kinds of commands of all releases are there, because their logs must open."""
 
 import json
-from collections import defaultdict
 
 import pytest
 
-from tests.process.builds import LAST_RELEASE, OLDER_RELEASES
+from tests.process.builds import LAST_RELEASE, RELEASES
 from tests.releases import surface, trees
 
 RECORDED = {one: json.loads((trees.RECORDS / one / "surface.json").read_text()) for one in trees.RELEASES}
 
-EXCUSED = {
-    "a31797f": (
-        # The next release had replaced these, and they can't be both.
-        "python / volstore.client / Client / members / request / awaited:",
-        "python / volstore.metrics / Figures: the parameter",
-        # `closings` switched safeguards off for the simulator. `keys` has its position.
-        "python / cluster.options / Options / members / closings:",
-        "python / cluster.options / Options: the parameter closings ",
-        "python / cluster.options / Options: the parameter keys ",
-        # Only `Journal.open` calls this constructor.
-        "python / cluster.journal / Journal: the ",
-        # It passes these on to its base class.
-        "python / cluster.transport / Transport: the parameter",
-    ),
-}
-"""The beginnings of differences that are known, by release."""
+for module in ("volstore.formats.filter", "volstore.server.config.config"):
+    del RECORDED["8597ea1c"]["python"][module]  # The record has these modules, but the manual never showed them.
 
 pytestmark = pytest.mark.xdist_group("surface")
 
 
 @pytest.fixture(scope="module")
 def offered(tmp_path_factory):
-    names = defaultdict(list)
-    for recorded in RECORDED.values():
-        for module, known in recorded["python"].items():
-            names[module] += known
-    return surface.of(trees.HERE, tmp_path_factory.mktemp("surface"), names)
+    return surface.of(trees.HERE, tmp_path_factory.mktemp("surface"), RECORDED[LAST_RELEASE]["python"])
 
 
-@pytest.mark.parametrize("part", ["log", "commands", "settings", "routes", "metrics", "python"])
 @pytest.mark.parametrize("release", trees.RELEASES)
-def test_all_that_a_release_offered_is_there(release, part, offered):
-    assert RECORDED[release][part]
-    found = surface.breaks(RECORDED[release][part], offered[part], part)
-    found = [text for text in found if not text.startswith(EXCUSED.get(release, ()))]
+def test_the_commands_in_the_logs_of_each_release_are_still_known(release, offered):
+    assert RECORDED[release]["log"]
+    assert list(surface.breaks(RECORDED[release]["log"], offered["log"], "log")) == []
+
+
+@pytest.mark.parametrize("part", ["commands", "settings", "routes", "metrics", "python"])
+def test_what_the_last_release_offered_is_there_or_has_an_upgrade_step(part, offered):
+    assert RECORDED[LAST_RELEASE][part]
+    steps = (trees.HERE / "CHANGELOG.md").read_text().partition(f"\n## {RELEASES[-1].version}\n")[0]
+    found = surface.breaks(RECORDED[LAST_RELEASE][part], offered[part], part)
+    found = [text for text in found if not surface.is_named_in(steps, text)]
     assert not found, "\n".join(sorted(found))
 
 
-@pytest.mark.parametrize("release", sorted({OLDER_RELEASES[-1], LAST_RELEASE}))
-def test_the_schemas_of_the_openapi_document_keep_their_names(release, tmp_path):
+@pytest.mark.parametrize(
+    ("loss", "is_named"),
+    [
+        ("python / cluster.journal: gone", True),
+        ("python / cluster.api / journal: gone", False),
+        ("commands / volstore volume move / flags / --wait: gone", True),
+        ("commands / volstore volume mount / flags / --wait: gone", False),
+        ("commands / volstore volume move / flags / --wai: gone", False),
+    ],
+)
+def test_only_the_whole_name_of_a_loss_excuses_it(loss, is_named):
+    assert surface.is_named_in("`cluster.journal` and `volume move --wait` are gone, unlike --wai", loss) == is_named
+
+
+def test_the_schemas_of_the_openapi_document_keep_their_names(tmp_path):
     def fields(tree, name):
         with trees.server(tree, tmp_path / name) as server:
             schemas = server.ask("GET", "/v1/openapi.json")[1]["components"]["schemas"]
         return {f"{name}.{field}" for name, schema in schemas.items() for field in schema.get("properties", ())}
 
-    released = fields(trees.check_out(release, tmp_path / "tree", "volstore", "cluster"), "released")
+    released = fields(trees.check_out(LAST_RELEASE, tmp_path / "tree", "volstore", "cluster"), "released")
     assert "WorkView.Attachments" in released
     assert released - fields(trees.HERE, "present") == set()
 

@@ -15,7 +15,7 @@ import pytest
 from tests.csi.driver import Fault
 from tests.csi.world import PLUGIN, needs_root, until
 from tests.node.frontends.helpers import steps
-from tests.process.builds import release
+from tests.process.builds import LAST_RELEASE, release
 from tests.run.runs import pair, resumed_without_servers, service  # noqa: F401  # fixtures
 from volstore.node.holds.hold_users import process
 
@@ -413,11 +413,11 @@ def test_a_failed_job_with_two_volumes_does_not_keep_the_service_from_starting(p
     service.reaches("a:holding", "a starts")
 
 
-def test_a_run_of_version_0_2_and_a_node_agent_of_it_take_turns_with_this_one(pair, service):
-    a, old = pair[0], release("cc3796d3")
+def test_a_run_of_the_last_release_and_a_node_agent_of_it_take_turns_with_this_one(pair, service):
+    a, old = pair[0], release(LAST_RELEASE)
     c = service.fleet.host("c")
     c.start_driver()
-    flags = {"server": service.fleet.servers[0].url, "plugin": f"{PLUGIN}={c.driver_settings.socket}", "name": "c"}
+    flags = {"address": service.fleet.servers[0].url, "plugin": f"{PLUGIN}={c.driver_settings.socket}", "name": "c"}
     flags |= {"state-dir": c.root / "state", "base-dir": c.paths.base, "socket": c.socket, "device-dir": c.root / "dev"}
     agent = [sys.executable, "-m", "volstore", "node", "run", *(f"--{name}={value}" for name, value in flags.items())]
     with subprocess.Popen(agent, cwd=old, stderr=subprocess.DEVNULL) as old_agent:

@@ -29,12 +29,7 @@ FORMAT, SEALED_FORMAT = 1, 2
 An encrypted backup has a version of its own, so that an older volstore refuses it with a clear message.
 """
 BARE_LAYOUT, LAYOUT = 1, 2
-"""The layout that every release can read, and the newest layout."""
-LAYOUT_HEADER = "X-Volstore-Backup-Layout"
-"""In a request, this header names the newest layout that the client can read.
-
-In the answer, it names the layout of the file.
-"""
+"""The layout of backups that 0.1.x stored, and the layout of all later backups."""
 LARGEST_STATE = (4 << 30) - 1
 """A backup's state may unpack to at most this many bytes. A larger one is treated as a decompression bomb."""
 HEAD_BYTES = 4096
@@ -74,13 +69,13 @@ class BackupMeta:
     key: str = ""
     origin: int = 0
 
-    def encode(self, layout: int = LAYOUT) -> bytes:
+    def encode(self) -> bytes:
         said = {
             "Build": self.build,
             "ClusterID": self.cluster_id,
             "ID": self.id,
             "Index": self.index,
-            "Layout": layout,
+            "Layout": LAYOUT,
             "Size": self.size,
             "Term": self.term,
             "Time": self.time,
@@ -93,15 +88,15 @@ class BackupMeta:
         return json.dumps(said, sort_keys=True).encode()
 
 
-def pack(meta: BackupMeta, chunks: Iterable[bytes], layout: int = LAYOUT) -> bytes:
+def pack(meta: BackupMeta, chunks: Iterable[bytes]) -> bytes:
     """Return the bytes of a backup's file. `meta.size` must be the total size of the chunks."""
-    state = bytearray(b"" if layout == BARE_LAYOUT else _ROW + _length.pack(meta.size))
+    state = bytearray(_ROW + _length.pack(meta.size))
     before = len(state)
     for chunk in chunks:
         state += chunk
     if len(state) - before != meta.size:
         raise ValueError(f"the state has {len(state) - before} bytes, its meta says {meta.size}")
-    described = meta.encode(layout)
+    described = meta.encode()
     sums = f"{sha256(described).hexdigest()}  {_META}\n{sha256(state).hexdigest()}  {_STATE}\n".encode()
     packed = io.BytesIO()
     # The mtime is 0 and the owners are fixed, so that the same state always gives the same file.

@@ -14,7 +14,7 @@ from urllib.parse import urlencode
 
 import click
 
-from volstore.backup.archive import LAYOUT, LAYOUT_HEADER, BackupMeta, BadBackup, digest_header, unpack
+from volstore.backup.archive import BackupMeta, BadBackup, digest_header, unpack
 from volstore.backup.destinations import Bucket, DestinationError, StoredBackup, destination_at, located, new_name
 from volstore.backup.pruning import prune, survey
 from volstore.cli_common import arguments
@@ -40,8 +40,6 @@ BUILDING = 660.0
 """The command waits so many seconds for a server that builds an earlier state from its log."""
 INCOMPLETE = 3
 """The command exits with this code if the backup may lack writes that its server has."""
-_NEWEST = {LAYOUT_HEADER: str(LAYOUT)}
-"""The layout is asked for in a header, because an older server would refuse an unknown parameter."""
 _UNSEALED = (
     "this backup isn't encrypted, so whoever can read the bucket has the cluster's secrets, such as the password of "
     "the volumes' backups. Run `volstore keys create FILE`, and give each server that file as its backup_key_file: see "
@@ -122,7 +120,7 @@ def fetch(
     elif transient:
         content, headers = _uncounted(client, path)
     else:
-        content, headers = client.transfer("GET", path, headers=_NEWEST)
+        content, headers = client.transfer("GET", path)
     if headers.get("Digest", "") != digest_header(content):
         raise Failed("Error saving the snapshot: it was damaged in transit; try again")
     return content, _checked(content, "what the server sent"), _lacks(headers)
@@ -142,15 +140,15 @@ def _uncounted(client: SyncClient, path: str) -> tuple[bytes, Headers]:
     """Fetch a backup that the server doesn't count, so that it doesn't silence the alert about old backups. An older
     server refuses the parameter for that, and is asked again without it."""
     try:
-        return client.transfer("GET", f"{path}?transient=true", headers=_NEWEST)
+        return client.transfer("GET", f"{path}?transient=true")
     except HttpError as error:
         if error.status != HTTPStatus.BAD_REQUEST:
             raise
-        return client.transfer("GET", path, headers=_NEWEST)
+        return client.transfer("GET", path)
 
 
 def _of_past(client: SyncClient, path: str) -> tuple[bytes, Headers]:
-    return ask_far_back(client, lambda patient: patient.transfer("GET", path, headers=_NEWEST))
+    return ask_far_back(client, lambda patient: patient.transfer("GET", path))
 
 
 def ask_far_back(client: SyncClient, ask: Callable[[SyncClient], T]) -> T:
@@ -258,8 +256,7 @@ def restore(client: SyncClient, file: str, yes: bool, **said: bool) -> None:
     asks = not yes and has_terminal()
     with failing("restoring the snapshot"), progress("Comparing the backup with the present state"):
         preview = _preview(client, query, content)
-    if preview is not None:
-        _show(preview)
+    _show(preview)
     if asks:
         _ask(meta, preview)
     with failing("restoring the snapshot"), progress(f"Restoring {bytes_text(len(content))}"):
@@ -267,34 +264,27 @@ def restore(client: SyncClient, file: str, yes: bool, **said: bool) -> None:
     echo(f"State of index {meta.index} restored, at index {headers.get('X-Nomad-Index', '')}")
     if not said["keep_tokens"]:
         echo("Tokens and policies are the backup's now, too: tokens that were made later are gone.")
-    if preview is not None and preview.get("OpensBootstrap"):
+    if preview["OpensBootstrap"]:
         complain(
             "Warning: anybody who reaches a server can now make a management token. Make it yourself at once: "
             "volstore acl bootstrap"
         )
-    if preview is not None and preview.get("Pauses"):
+    if preview["Pauses"]:
         complain(
             "Failover, pruning, the bin's expiry and clean-ups are paused. See what would be destroyed with "
             "`volstore operator failover status`, then run `volstore operator failover resume`."
         )
 
 
-def _preview(client: SyncClient, query: str, content: bytes) -> dict[str, Any] | None:
-    """Ask what the restore would change. Returns None if the server is too old to tell. Raises ClientError."""
-    try:
-        patient = SyncClient(client.connection, timeout=BUILDING, patience=0)
-        answer, _ = patient.transfer("PUT", f"/v1/operator/snapshot/preview?{query}".rstrip("?"), content)
-    except HttpError as error:
-        if error.status != HTTPStatus.NOT_FOUND:
-            raise
-        return None
-    preview: dict[str, Any] = json.loads(answer)
-    return preview
+def _preview(client: SyncClient, query: str, content: bytes) -> dict[str, Any]:
+    """Ask what the restore would change. Raises ClientError."""
+    patient = SyncClient(client.connection, timeout=BUILDING, patience=0)
+    answer, _ = patient.transfer("PUT", f"/v1/operator/snapshot/preview?{query}".rstrip("?"), content)
+    return dict(json.loads(answer))
 
 
 def _show(preview: dict[str, Any]) -> None:
-    """Print the preview. A server of release 0.3.0 sends only what is removed, and the numbers of the rest."""
-    differences = preview.get("Differences", [])
+    differences = preview["Differences"]
     _section("The restore removes:", list(_removed(preview["Removed"], differences)))
     for title, changes, total in (("adds", ("added",), "Added"), ("changes", ("changed", "claimed"), "Changed")):
         rows = [row for row in differences if row["Change"] in changes]
@@ -302,15 +292,15 @@ def _show(preview: dict[str, Any]) -> None:
         if (more := preview[total] - len({(row["Kind"], row["Name"]) for row in rows})) and rows:
             lines.append(f"and {more} more")
         _section(f"The restore {title}:", lines)
-    _section("Unlike in the backup:", preview.get("Unrestored", []))
+    _section("Unlike in the backup:", preview["Unrestored"])
     if any(kind["Kind"] == "volume" for kind in preview["Removed"]):
         complain("No disk is deleted: volstore volume restore ID brings a removed volume back.")
-    if names := printable(listed(preview.get("RevivedTokens", []))):
+    if names := printable(listed(preview["RevivedTokens"])):
         complain(
             f"Warning: the restore brings back tokens, even if they were deleted on purpose: {names}. --keep-tokens "
             "leaves them out, and `volstore acl token delete` ends a token afterwards."
         )
-    if preview.get("EndsOwnToken"):
+    if preview["EndsOwnToken"]:
         complain(
             "Warning: the token that you are using ends with the restore, so you will need one from the backup. "
             "--keep-tokens keeps the present tokens."
@@ -337,12 +327,9 @@ def _section(title: str, lines: list[str]) -> None:
         complain(f"* {line}")
 
 
-def _ask(meta: BackupMeta, preview: dict[str, Any] | None) -> None:
-    if preview is None:
-        complain("This server is too old to list what a restore removes: all that came after the backup.")
-    else:
-        removed = sum(kind["Count"] for kind in preview["Removed"])
-        complain(f"{removed} to remove, {preview['Changed']} to change, {preview['Added']} to add.")
+def _ask(meta: BackupMeta, preview: dict[str, Any]) -> None:
+    removed = sum(kind["Count"] for kind in preview["Removed"])
+    complain(f"{removed} to remove, {preview['Changed']} to change, {preview['Added']} to add.")
     with suppress(click.Abort):  # The end of the input counts as "no".
         if click.confirm(f"Replace the whole state with that of index {meta.index}?", err=True):
             return

@@ -15,7 +15,7 @@ from volstore.cli.volumes.views import schedule_text
 from volstore.cli_common import output
 from volstore.cli_common.arguments import Group, connected, output_options, read_file, reading
 from volstore.cli_common.verbs import add_list
-from volstore.client import ClientError, HttpError, SyncClient, segment
+from volstore.client import ClientError, SyncClient, segment
 from volstore.common.text import printable
 from volstore.common.units import format_duration, parse_duration
 from volstore.protocol.volume_facts import NEVER_PAUSE
@@ -143,28 +143,21 @@ def apply(client: SyncClient, file: str, dry_run: bool, yes: bool) -> None:
             if _warn_of_losses(given, plan) and asks(yes):
                 confirm(f'Apply class "{given["Name"]}" all the same?', f'Class "{given["Name"]}" was not changed')
             client.put(_path(given["Name"]), given)
-        if plan is not None and plan["Old"] is not None and (changes := _changes(plan)):
+        if plan["Old"] is not None and (changes := _changes(plan)):
             output.complain(printable(f"~ {given['Name']}: {changes}"))
         output.echo(f'Successfully applied class "{given["Name"]}"!')
         _warn_of_plugin(client, given.get("PluginID", ""))
 
 
-def _plan(client: SyncClient, given: dict[str, Any]) -> dict[str, Any] | None:
-    """Ask the server how the class would look before and after the change. Returns None if the server is too old to
-    tell. Raises ClientError."""
-    try:
-        plan: dict[str, Any] = client.put(f"{_path(given['Name'])}/plan", given)
-    except HttpError as error:
-        if error.status not in (404, 405):
-            raise
-        return None
-    return plan
+def _plan(client: SyncClient, given: dict[str, Any]) -> dict[str, Any]:
+    """Ask the server how the class would look before and after the change. Raises ClientError."""
+    return dict(client.put(f"{_path(given['Name'])}/plan", given))
 
 
-def _warn_of_losses(given: dict[str, Any], plan: dict[str, Any] | None) -> bool:
+def _warn_of_losses(given: dict[str, Any], plan: dict[str, Any]) -> bool:
     """Warn of each safeguard that the class loses only because its file doesn't mention it. Returns whether there is
     such a safeguard."""
-    losses = list(_losses(given, plan["Old"], plan["New"])) if plan is not None and plan["Old"] is not None else []
+    losses = list(_losses(given, plan["Old"], plan["New"])) if plan["Old"] is not None else []
     for line, result in losses:
         output.complain(
             printable(f'Warning: class "{given["Name"]}" loses {line}, which the file leaves out: {result}')
@@ -217,8 +210,6 @@ def _dry_run(client: SyncClient, classes: list[dict[str, Any]]) -> NoReturn:
     for given in classes:
         with output.failing(f'comparing class "{given["Name"]}"'):
             plan = _plan(client, given)
-        if plan is None:
-            raise output.Failed("Error: the server is too old for --dry-run; nothing was changed")
         if plan["Old"] is None:
             lines.append(f"+ {given['Name']}")
         elif changes := _changes(plan):

@@ -28,8 +28,8 @@ def _standbys(service: Row) -> str:
 
 
 def _fails_over(service: Row) -> str:
-    why = service.get("WhyNoFailover")  # Servers of 0.4.0 don't send that field.
-    if why is None or service["State"] not in ("running", "maintenance"):
+    why = service["WhyNoFailover"]
+    if service["State"] not in ("running", "maintenance"):
         return "-"
     return f"no: {why}" if why else "yes"
 

@@ -205,7 +205,7 @@ def forget(client: SyncClient, volume_ids: tuple[str, ...]) -> None:
 
 
 def _has_no_service(client: SyncClient, volume_id: str) -> bool:
-    """Tell a volume without a service from a mistyped name, and from a server that knows no services."""
+    """Tell a volume without a service from a mistyped name."""
     try:
         client.get(f"/v1/volume/csi/{segment(volume_id)}")
         services = client.get("/v1/volumes/services")

@@ -15,7 +15,7 @@ from volstore.drill.exchange import Exchange, outcome_of
 from volstore.drill.record import Absence, Event, Kind, Moment, Outcome, Rate, Request
 from volstore.drill.scenario import LoadSettings
 from volstore.drill.targets.target import Access, TargetServer
-from volstore.drill.volumes import NODE, holder_of, prepare, prepare_claims, value_of, why_no_cas
+from volstore.drill.volumes import NODE, holder_of, prepare, prepare_claims, value_of
 
 # Finds the leader by polling every server. The report shows the leader, and some faults target it.
 
@@ -81,10 +81,6 @@ for ten minutes.
 _ATTEMPTS = 3
 _STALE_EVERY = 0.2
 _HEARTBEAT_EVERY = 3.0
-_OLD_RELEASES = (
-    "servers of 0.6.0 or earlier mishandle late copies of releases, so two checks may fail: upgrade all servers, or "
-    "give the scenario a mix without claim and release"
-)
 
 
 class LoadFailed(Exception):
@@ -166,11 +162,6 @@ class Load:
         servers = list(self._servers.values())
         if why := await prepare(self._exchange, servers, seconds, self.settings.filling):
             raise LoadFailed(f"the load can't start: {why}")
-        with_cas = [kind for kind, weight in self.mix.items() if weight and kind.with_cas]
-        if with_cas and (why := await why_no_cas(self._exchange, servers)):
-            self._go_without(with_cas, "cas, which needs all servers at a release after 0.6.0", why)
-            if self.mix.get(Kind.RELEASE):
-                self._note(Event(self._now(), "note", _OLD_RELEASES))
         of_claims = [kind for kind, weight in self.mix.items() if weight and kind.of_claims]
         if of_claims and (why := await prepare_claims(self._exchange, servers, seconds)):
             self._go_without(of_claims, "claims", why)

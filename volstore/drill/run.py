@@ -294,7 +294,7 @@ class _Drill:
         self._exchange = Exchange(self.target.access)
         timeout = await read_timeout(self._exchange, self.target.nodes)
         self.scenario = fitted(self.scenario, timeout)
-        self._happened(Event(self.now(), "note", f"the election time-out is {timeout.seconds:g} s ({timeout.source})"))
+        self._happened(Event(self.now(), "note", f"the election time-out is {timeout:g} s"))
         self._load = load = Load(
             self.target.nodes,
             self.scenario.load,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, NamedTuple
 
 from volstore.agent.config import RAFT_TIMES, SETUP_RAFT_MULTIPLIER, multiplied_times
 from volstore.drill.exchange import Exchange
@@ -14,14 +13,8 @@ from volstore.drill.targets.target import TargetError, TargetServer
 _SETTING = "election_timeout_max"
 
 
-class ElectionTimeout(NamedTuple):
-    """The longest time that a server waits for a silent leader. `source` tells a reader where it comes from."""
-
-    seconds: float
-    source: str = _SETTING
-
-
-INSTALLED = ElectionTimeout(multiplied_times(SETUP_RAFT_MULTIPLIER)[_SETTING])
+INSTALLED = multiplied_times(SETUP_RAFT_MULTIPLIER)[_SETTING]
+"""The longest time that a server from `volstore setup` waits for a silent leader, in seconds."""
 
 
 def throw_away_settings(scenario: Scenario, warn: Callable[[str], None]) -> Mapping[str, str]:
@@ -36,40 +29,29 @@ def throw_away_settings(scenario: Scenario, warn: Callable[[str], None]) -> Mapp
     return {**scenario.settings, "raft_multiplier": "1"}
 
 
-def timeout_of(status: Mapping[str, Any]) -> ElectionTimeout:
-    """Read a server's answer to /v1/operator/node. Release 0.4.0 tells only its shortest time-out, and earlier releases
-    tell none."""
-    if longest := status.get(_SETTING):
-        return ElectionTimeout(longest)
-    because = f"because {status['name']} is too old to tell its {_SETTING}"
-    if shortest := status.get("election_timeout_min"):
-        return ElectionTimeout(2 * shortest, f"taken as twice election_timeout_min, {because}")
-    return ElectionTimeout(multiplied_times(1)[_SETTING], f"taken as the default, {because}")
-
-
-async def read_timeout(exchange: Exchange, servers: Sequence[TargetServer]) -> ElectionTimeout:
+async def read_timeout(exchange: Exchange, servers: Sequence[TargetServer]) -> float:
     """Return the longest time-out of the servers, because an election may need any of them. Raises TargetError."""
     found = []
     for server in servers:
         answer = await exchange.ask("GET", server.url, "/v1/operator/node", within=30)
         if answer.status != 200:
             raise TargetError(f"{server.name} doesn't tell its time-outs: {answer.text}")
-        found.append(timeout_of(answer.json()))
+        found.append(float(answer.json()[_SETTING]))
     return max(found)
 
 
-def fitted(scenario: Scenario, timeout: ElectionTimeout) -> Scenario:
+def fitted(scenario: Scenario, timeout: float) -> Scenario:
     """Raise the allowed outages to the scenario's number of election time-outs, and say so in its description.
 
     Clients wait longer by the same time, and the leader's faults last longer by it. Otherwise the old leader would be
     back within the objective, and a cluster that never elects another leader would pass.
     """
     objective = scenario.objective
-    found = f"This cluster's election time-out is {timeout.seconds:g} s ({timeout.source})"
+    found = f"This cluster's election time-out is {timeout:g} s ({_SETTING})"
     judged = [outage for outage in (objective.write_outage, objective.read_outage) if outage is not None]
     if not (objective.election_timeouts and judged):
         return replace(scenario, about=f"{scenario.about} {found}; the objectives don't depend on it.")
-    allowed = round(objective.election_timeouts * timeout.seconds, 3)
+    allowed = round(objective.election_timeouts * timeout, 3)
     more = max(0.0, allowed - min(judged))
     rule = f"{objective.election_timeouts} times that" + ("" if allowed >= max(judged) else ", or more")
     gauntlet = scenario.gauntlet

@@ -108,19 +108,6 @@ def _allocation(name: str, status: str) -> dict[str, Any]:
     return job | {"ClientStatus": status, "DesiredStatus": "run"}
 
 
-async def why_no_cas(exchange: Exchange, servers: Sequence[TargetServer]) -> str:
-    """Return why the load can't use `cas`, or "" if every server refuses a register with an index that can't be right.
-
-    An older release refuses the parameter or ignores it, and so does a cluster in the middle of an upgrade.
-    """
-    path = f"/v1/volume/csi/cas-probe?namespace={NAMESPACE}&cas=1"
-    for server in servers:
-        answer = await _retry(exchange, [server], "PUT", path, _PROBE_SECONDS, {"Volumes": [_volume("cas-probe", "")]})
-        if answer.status != 409:
-            return f"{server.name} ignores it" if answer.status == 200 else f"{server.name} answered {_said(answer)}"
-    return ""
-
-
 async def prepare(exchange: Exchange, servers: Sequence[TargetServer], seconds: float, filling: int = 0) -> str:
     """Create the drill's namespace, its plugin and `filling` unused volumes, through any server. Each request is
     retried for `seconds`.

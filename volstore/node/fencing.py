@@ -114,7 +114,7 @@ class FenceWork:
 
     async def _switch_on(self, attempt: FenceAttempt) -> None:
         device = attempt.device
-        groups, group = device.in_groups, self._proved_by.get(device.node_id)
+        groups, group = device.groups, self._proved_by.get(device.node_id)
         found = await power.switch_on(self._programs, device, groups[groups.index(group) if group in groups else 0])
         log.info("host_switched_on", node=device.node_id, result=found.result, reason=found.message)
         await self._report(attempt, found)

@@ -121,7 +121,7 @@ async def keep_telling(
             await asyncio.sleep(_PAUSE)
             continue
         except Refused:
-            pass  # The servers have removed the node, or are too old for such reports. A repeat would change nothing.
+            pass  # The servers have removed the node. A repeat would change nothing.
         return
 
 

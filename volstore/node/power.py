@@ -31,11 +31,11 @@ def _named(device: FenceDevice, switch: Switch, message: str) -> str:
     """Put the device's name before the message, if the host has several devices."""
     places = [
         f"{other.program} (group {number}{f', device {place}' if len(group) > 1 else ''})"
-        for number, group in enumerate(device.in_groups, 1)
+        for number, group in enumerate(device.groups, 1)
         for place, other in enumerate(group, 1)
         if other is switch
     ]
-    return f"{places[0]}: {message}" if sum(map(len, device.in_groups)) > 1 else message
+    return f"{places[0]}: {message}" if sum(map(len, device.groups)) > 1 else message
 
 
 async def check(programs: Programs, device: FenceDevice) -> FenceResult:
@@ -46,7 +46,7 @@ async def check(programs: Programs, device: FenceDevice) -> FenceResult:
     then give a proof while the host runs on its other power supply.
     """
     failures = []
-    for group in device.in_groups:
+    for group in device.groups:
         answers = [await programs.run(switch, STATUS, switch.status_seconds) for switch in group]
         if all(answer.result == OFF for answer in answers):
             return FenceResult(OFF)
@@ -92,7 +92,7 @@ class PowerCut:
         """Try the groups in order until a group gives a proof. If the result is OFF, its message says what the programs
         did."""
         failures = []
-        for group in self._device.in_groups:
+        for group in self._device.groups:
             self.tried.append(group)
             try:
                 return FenceResult(OFF, await self._switch_off(group), self._unanswered)

@@ -25,6 +25,7 @@ from volstore.node.parts import COPIES_RETRY
 from volstore.node.plugins.plugins import Fingerprint, Plugin
 from volstore.node.registry import HEARTBEAT_SECONDS, NotKnown, Refused, Registry
 from volstore.node.work import RegistryUnavailable
+from volstore.protocol import versions
 from volstore.protocol.plugin_properties import attribute_prefix, socket_attribute
 
 FIRST_LOOK_SECONDS = 3.0
@@ -256,6 +257,6 @@ def attributes() -> dict[str, str]:
         "os.name": release.get("ID", ""),
         "os.version": release.get("VERSION_ID", ""),
         "unique.hostname": socket.gethostname(),
-        "volstore.version": version("volstore"),
+        versions.ATTRIBUTE: version("volstore"),
     }
     return {name: value for name, value in found.items() if value}

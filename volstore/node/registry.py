@@ -22,7 +22,7 @@ from aiohttp.abc import AbstractResolver, ResolveResult
 from volstore.client import Answer, ClientError, Connection, segment
 from volstore.client.errors import Unreachable
 from volstore.client.exchange import CONNECTING, Request, request_of
-from volstore.client.members import Members
+from volstore.client.members import MEMBERS, Members
 from volstore.client.over_aiohttp import OverAiohttp
 from volstore.common.text_files import Unreadable, parse_token, read_text
 from volstore.linux.process.children import TookTooLong, ask_child
@@ -30,6 +30,7 @@ from volstore.node.host.state_dir import Identity
 from volstore.node.work import PollAgain, RegistryUnavailable
 from volstore.protocol.refusals import OPERATION_RUNS
 from volstore.protocol.reports import Expansion, HostReport, Measure, Outcome
+from volstore.protocol.versions import too_old_servers
 from volstore.protocol.work import Work
 
 POLL_SECONDS = 60.0
@@ -152,6 +153,7 @@ class Registry:
         """This event is set when the servers have gone back to a backup, and so to an earlier registration of this
         node."""
         self._restored_index = 0
+        self._are_servers_checked = False
         self.silent_since: float | None = None
         """When the first request since the last answer failed, on the event loop's clock."""
 
@@ -278,7 +280,7 @@ class Registry:
 
     async def renew(self, operation_id: str, attempt: int, progress: tuple[int, int] | None) -> float | None:
         body = {"Attempt": attempt}
-        if progress is not None:  # Older servers refuse these fields, but have no jobs that report progress.
+        if progress is not None:
             body["DoneBytes"], body["TotalBytes"] = progress
         answer = await self.ask("PUT", f"/v1/operation/{segment(operation_id)}/lease", body)
         if answer.status == 409:
@@ -295,7 +297,6 @@ class Registry:
         answer = await self.ask("PUT", self._own("usage"), {"Volumes": measures})
         if answer.status == 200 and answer.json["ConditionsDiffer"]:
             answer = await self.ask("PUT", self._own("conditions"), {"Volumes": measures})
-        # An older server lacks this route, so a 404 here doesn't mean that the node is unknown.
         if answer.status != 200:
             raise RegistryUnavailable(answer.text.strip()[:_TEXT])
 
@@ -319,6 +320,7 @@ class Registry:
     async def register(self, node: Mapping[str, Any]) -> float:
         """Register this node, and return the seconds within which it must send a heartbeat. Raises Refused and
         RegistryUnavailable."""
+        await self._check_servers()
         path = f"/v1/node/{segment(self.identity.id)}"
         answer = await self.ask("PUT", path, dict(node))
         if answer.status == 403 and (token := self._token()):
@@ -328,6 +330,14 @@ class Registry:
         self.unknown.clear()
         self.known.set()
         return self._ttl_in(answer)
+
+    async def _check_servers(self) -> None:
+        """Raise Refused if the servers are too old for this node agent. Only a token may ask for their versions."""
+        if not self._are_servers_checked:
+            answer = await self.ask("GET", MEMBERS, token=self._token())
+            if answer.status == 200 and (why := too_old_servers(answer.json)):
+                raise Refused(409, why)
+            self._are_servers_checked = True
 
     async def heartbeat(self, seconds: float = HEARTBEAT_SECONDS) -> float:
         """Send a heartbeat, and return the seconds within which the next is due. `seconds` is the time limit for each

@@ -195,7 +195,7 @@ class Restore(InRepository, frozen=True, kw_only=True):
     id: str
     mount: str
     may_be_partial: bool = False
-    """Whether the servers know `Report.unrestored`. Those of version 0.4.0 would take such a report for a success."""
+    """Whether the job may end with `Report.unrestored`. If not, a file that can't be restored fails the job."""
 
 
 class Prune(InRepository, frozen=True, kw_only=True):

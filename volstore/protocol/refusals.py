@@ -69,15 +69,9 @@ LAST_COPY = "last-copy"
 """409: The node can't be removed, because it may have the last good copy of a replicated volume."""
 AMBIGUOUS = "ambiguous"
 """409: The name fits several disks or backups. After its first line, the text has a line for each choice."""
-UNKNOWN_FIELD = "unknown-field"
-"""400: The body has a field that the server doesn't know. No server sends this code: the Python client derives it from
-the text."""
-UNKNOWN_CAS = "unknown-cas"
-"""400: The route doesn't take `cas`, like the routes of volumes up to 0.6.0. No server sends this code: the Python
-client derives it from the text."""
 
 _TAKEN = r"(volume max claim reached|cannot change attachment mode)"
-_TEXTS_OF_OLDER_SERVERS = (
+_TEXTS = (
     (409, r"unschedulable: (the volume can't be used as |access modes? )", NEVER),
     (409, r"unschedulable: volume \S+ (can't be reached|has automatic failover)", NEVER),
     (409, r"node .* is (drained|fenced)", NODE_CLOSED),
@@ -88,15 +82,13 @@ _TEXTS_OF_OLDER_SERVERS = (
     (404, r"nothing to (release|detach)", NO_CLAIM),
     (400, r".*no CSI plugin named", NO_PLUGIN),
     (400, r".*Idempotency-Key is kept for", KEY_NEEDS_TOKEN),
-    (400, r".*unknown field", UNKNOWN_FIELD),
-    (400, r'.*parameter.*"cas"', UNKNOWN_CAS),
     (503, r"operation \S+ goes on ", OPERATION_RUNS),
     (503, r".*the write was not applied", NOT_APPLIED),
     (503, r"No cluster leader", NO_LEADER),
     (500, r".*No cluster leader", NO_LEADER),  # Nomad answers with 500 when it has no leader.
 )
-"""Nomad, and volstore up to 0.2.0, send no code, so it is derived from their texts. Version 0.3.0 lacks only NO_CLAIM.
-Those texts can't change any more. Never add a row for a new text: give the refusal a code instead."""
+"""An answer without a code gets its code from its text. Nomad sends no codes, and a refusal that the log remembers for
+an Idempotency-Key may have lost its code. Never add a row for a new text: give the refusal a code instead."""
 
 
 def reason_in(status: int, header: str, text: str) -> str:
@@ -104,7 +96,7 @@ def reason_in(status: int, header: str, text: str) -> str:
     REASON_HEADER, or "" if the answer lacks it."""
     if header:
         return header
-    for its_status, pattern, reason in _TEXTS_OF_OLDER_SERVERS:
+    for its_status, pattern, reason in _TEXTS:
         if status == its_status and re.match(pattern, text, re.DOTALL):
             return reason
     return ""

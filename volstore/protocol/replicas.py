@@ -18,10 +18,9 @@ PORTS = range(7800, 8800)
 CONTENT = "content"
 """This key of a replicated volume's context names its file system, or is "block"."""
 STAYS_APART = "volstore.stays_apart"
-"""A node has this attribute if its node agent obeys `Orders.apart`. The node agent of 0.4.0 doesn't."""
+"""A node has this attribute if its node agent obeys `Orders.apart`."""
 RESETS = "volstore.resets_on_failure"
-"""This attribute of a node is "true" while volstore-reset.service runs there, and otherwise "false". The node agent of
-0.5.0 lacks it."""
+"""This attribute of a node is "true" while volstore-reset.service runs there, and otherwise "false"."""
 
 # The states of a copy in the log.
 
@@ -111,11 +110,11 @@ class Orders(Struct, frozen=True):
     """The other copy must get no more writes, so the host stays disconnected while its own disk is up to date."""
     checksums: bool | None = False
     """Whether a resync writes only the blocks whose checksums differ. DRBD connects only if both hosts have the same
-    setting, and release 0.4.0 has none. With None, the host goes on with the setting that it has."""
+    setting. With None, the host goes on with the setting that it has."""
     yields: bool = False
     """A disk that is attached anew doesn't connect yet, because DRBD must first record the other copy as the newer."""
     trusts_shutdowns: bool = False
-    """A current copy that was detached in order doesn't say `DETACHED`, and so stays current."""
+    """This is always true. Without it, a node agent of 0.7 says `DETACHED` for a copy that was detached in order."""
     leads: bool = False
     """The other copy is unproven. If DRBD takes the copies for equal after a crash, this copy must be the source."""
 
@@ -123,8 +122,7 @@ class Orders(Struct, frozen=True):
 class Replica(Message, frozen=True, kw_only=True):
     """A replicated disk of which a node has a copy. It is part of the node's work, and the answer to a request."""
 
-    checks: CheckOrders | None = None
-    """It is None until all servers have feature level 12."""
+    checks: CheckOrders = CheckOrders()
     content: str
     external_id: str
     minor: int

@@ -1,7 +1,7 @@
 """Declares what a node agent reports to the servers: its mounts, the outcomes of operations, and the usage of volumes.
 
-Older servers refuse a field that they don't know. So a node agent may send a new field only after its work has shown
-that the servers take it.
+Servers of the last release refuse a field that they don't know. So a node agent may send a new field only after
+its work has shown that the servers take it.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
 """Describes who uses a volume on a host in terms that people know: a container, a service, or a mount at a path.
 
 Claims belong to allocations, which mean nothing to somebody without a scheduler. So a node agent lists the users in
-each allocation that it makes, under the key USED_BY. That works with older servers too, because servers store an
-allocation as it was reported. The list is only shown to people. No rule may depend on it, because it can lag behind the
-host.
+each allocation that it makes, under the key USED_BY. The list is only shown to people. No rule may depend on it,
+because it can lag behind the host.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Declares a node's *work*: everything that the servers want of the node. It always comes whole, as the answer to `GET
 /v1/node/:id/work`.
 
-Older servers don't send a new field, so it needs a default. Fields are written in their order, which is alphabetical,
-as in all answers. The reprs leave out the fields that may hold secrets.
+Servers of the last release don't send a new field, so it needs a default. Fields are written in their order, which is
+alphabetical, as in all answers. The reprs leave out the fields that may hold secrets.
 """
 
 from __future__ import annotations
@@ -257,9 +257,10 @@ class Service(Message, frozen=True, kw_only=True):
     - `relief` is the name of another node that could take the service over.
     - `pause_ns` is how long the service must still wait after its `failures`.
     - `was_here` says that this node was the last holder.
-    - `is_sick`, `is_blocked` and `standing` say what this node has reported. Older servers take no `standing`.
-    - `inventory` is what this node's run has reported, or None. Older servers don't set `takes_inventory`, or
-      not `takes_findings` or `takes_remarks`.
+    - `is_sick`, `is_blocked` and `standing` say what this node has reported.
+    - `inventory` is what this node's run has reported, or None.
+    - `takes_inventory`, `takes_findings` and `takes_remarks` are only for node agents of 0.7, which send no inventory
+      without them.
     - `state` is what the owner has set (service_states.py).
     - `images` is the last `Inventory.used` of a holder, and `mounted` are the volumes that its containers had.
       `places` are its `Inventory.mounts`, and `declared` has its `Findings.command` and `Remarks.scripts`.
@@ -299,14 +300,13 @@ class Standby(Message, frozen=True, kw_only=True):
     - `state` is "waiting", "called" or "holding".
     - `holder` is the name of another node that has the volume.
     - `obstacle` says why this node can't take the volume.
-    - `service` is None if the servers are too old to take reports about services.
     """
 
     holder: str = ""
     namespace: str
     obstacle: str = ""
     run_id: str
-    service: Service | None = None
+    service: Service = Service()
     state: str
     volume_id: str
 
@@ -335,8 +335,8 @@ class Ticket(Message, frozen=True, kw_only=True):
 class FenceDevice(Message, frozen=True, kw_only=True):
     """Says how to switch off another node's host.
 
-    `revision` changes whenever the programs or their options change. Servers of version 0.2.0 send only one program,
-    and no `groups`. `watched` asks for frequent checks.
+    `revision` changes whenever the programs or their options change. `program` and `options` repeat the first
+    switch of `groups`. `watched` asks for frequent checks.
     """
 
     groups: list[list[Switch]] = []
@@ -348,10 +348,6 @@ class FenceDevice(Message, frozen=True, kw_only=True):
 
     def __repr__(self) -> str:
         return f"FenceDevice({self.node_id}, {self.program})"
-
-    @property
-    def in_groups(self) -> list[list[Switch]]:
-        return self.groups or [[Switch(program=self.program, options=self.options)]]
 
 
 class FenceAttempt(Message, frozen=True, kw_only=True):

@@ -71,10 +71,6 @@ export function moveTo(host) {
  */
 export const contact = { last: Date.now(), lostSince: 0, led: true }
 
-/** An error's code. A member of release 0.2.0 sends none. @param {Response} response @param {string} text */
-const reasonOf = (response, text) =>
-  response.headers.get('X-Volstore-Reason') ?? (text.startsWith('No cluster leader') ? 'no-leader' : '')
-
 /**
  * @typedef {{method?: string, query?: Record<string, string | number | boolean | undefined>, body?: unknown,
  *   signal?: AbortSignal}} Options
@@ -118,11 +114,11 @@ export async function ask(path, { method = 'GET', query = {}, body, signal } = {
   }
   contact.last = Date.now()
   contact.lostSince = 0
-  if (reads && !stale && reasonOf(response, text) === 'no-leader') {
+  if (reads && !stale && response.headers.get('X-Volstore-Reason') ?? '' === 'no-leader') {
     contact.led = false
     return ask(path, { query, signal })
   }
-  if (!response.ok) throw new Refused(response.status, text, reasonOf(response, text))
+  if (!response.ok) throw new Refused(response.status, text, response.headers.get('X-Volstore-Reason') ?? '')
   return { value: text ? JSON.parse(text) : null, next: response.headers.get('X-Nomad-NextToken') ?? '' }
 }
 

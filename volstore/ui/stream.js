@@ -22,13 +22,11 @@ const OF_CLUSTER = ['Allocation', 'CSIPlugin', 'Node', 'Fence', 'FenceDevice', '
 const TOPICS = [
   ['*'],
   [...OF_VOLUMES, 'VolumeBackup', 'KeptVolume', 'VolumeFacts', ...OF_CLUSTER],
-  [...OF_VOLUMES, 'KeptVolume', 'VolumeFacts', ...OF_CLUSTER],
-  [...OF_VOLUMES, ...OF_CLUSTER],
   [...OF_VOLUMES, 'Allocation'],
   OF_VOLUMES,
   ['CSIVolume'],
 ]
-/** Requested in this order until one is allowed; the first needs a management token, and older servers know fewer. */
+/** Requested in this order until one is allowed; the first needs a management token. */
 
 /** By token: each sees other events. @type {Map<string, Stream>} */
 const streams = new Map()
@@ -92,7 +90,7 @@ async function follow(stream, signal) {
         credentials: 'omit',
         cache: 'no-store',
       })
-      if ([400, 403].includes(response.status) && !blocks && topics < TOPICS.length - 1) {
+      if (response.status === 403 && !blocks && topics < TOPICS.length - 1) {
         topics += 1
         continue
       }

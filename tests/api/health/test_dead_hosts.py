@@ -40,7 +40,7 @@ def read(monkeypatch, capsys):
         monkeypatch.setattr(checks, "CHECKS", [checks.Check(lambda seen: more), *checks.CHECKS])
         health = json.loads(encode(health_view(seen(state))))
         printing.show_causes(health, printing.causes_in(health))
-        printing.show_notices(printing.notices_in(health))
+        printing.show_notices(health["Notices"])
         shown = [cause for cause in health["Causes"] if cause["Weight"] != "notice"]
         shown += [health["Details"][position] for cause in shown for position in cause["Effects"]] + health["Notices"]
         server = SimpleNamespace(

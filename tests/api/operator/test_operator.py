@@ -209,27 +209,6 @@ async def test_a_backup_is_given_and_taken_back(node: Node) -> None:
     assert text.startswith("validation: this is not a backup of volstore")
 
 
-@pytest.mark.parametrize(
-    ("headers", "layout"),
-    [
-        ({}, 1),
-        ({"User-Agent": "Go-http-client/1.1"}, 2),
-        ({"X-Volstore-Backup-Layout": "2"}, 2),
-        ({"X-Volstore-Backup-Layout": "7"}, 2),
-        ({"X-Volstore-Backup-Layout": "1", "User-Agent": "curl/8.5.0"}, 1),
-    ],
-)
-async def test_a_backup_has_a_layout_that_its_client_reads(node: Node, headers: dict[str, str], layout: int) -> None:
-    url = f"{node.url}/v1/operator/snapshot"
-    async with node.session.get(url, headers=headers, skip_auto_headers=["User-Agent"]) as response:
-        saved = await response.read()
-        assert response.headers["X-Volstore-Backup-Layout"] == str(layout)
-    meta, state = unpack(saved)
-    assert saved == pack(meta, [state], layout)
-    assert (await node.do("PUT", "/v1/operator/snapshot", data=saved))[0] == 200
-    assert (await node.do("GET", "/v1/operator/snapshot", headers={"X-Volstore-Backup-Layout": "0"}))[0] == 400
-
-
 async def saved_by(node: Node) -> bytes:
     async with node.session.get(f"{node.url}/v1/operator/snapshot") as response:
         content = await response.read()

@@ -10,5 +10,6 @@ def test_each_cure_follows_its_problems(capsys):
     cures = {"a is full": "Grow.", "b is full": "Grow.", "c is down": ""}
     details = [{"Text": text, "Cure": cure, "Weight": "problem"} for text, cure in cures.items()]
     with redirect_stderr(sys.stdout):
-        _show_health({"Nodes": [], "Healthy": False, "Problems": list(cures), "Details": details}, [])
+        nothing = {"Nodes": [], "Causes": [], "Notices": []}
+        _show_health({"Healthy": False, "Problems": list(cures), "Details": details, **nothing}, [])
     assert capsys.readouterr().out.endswith("* a is full\n* b is full\nGrow.\n* c is down\n")

@@ -185,7 +185,9 @@ async def test_health_on_a_terminal_counts_causes_and_leaves_out_the_ids_of_node
     problems, warning = ["one", "two"], "node a (4c1e1eef-7b1d-4c55-9e0a-000000000001, up) is slow"
     body = {"FailureTolerance": 0, "Healthy": False, "Nodes": [], "Problems": problems, "Warnings": [warning]}
     body["Details"] = [{"Kind": "server", "Text": text} for text in problems]
-    body["Causes"] = [{"Text": "host b is down", "Effects": [0, 1]}, {"Text": warning, "Effects": []}]
+    body["Causes"] = [{"Text": "host b is down", "Effects": [0, 1], "Weight": "problem"}]
+    body["Causes"] += [{"Text": warning, "Effects": [], "Weight": "notice"}]
+    body["Notices"] = [{"Text": warning}]
     for _ in range(2):
         server.will_answer("GET", "/v1/operator/health", json=body)
     assert (await cli("operator", "health")).stderr == f"Warning: {warning}\n2 problems\n"
@@ -196,6 +198,7 @@ async def test_health_on_a_terminal_counts_causes_and_leaves_out_the_ids_of_node
 async def test_bad_health_is_exit_code_1_and_says_what(server: RecordedServer, cli: Cli) -> None:
     lost = {"Name": "s2", "Node": None, "Why": "no answer"}
     body = {"FailureTolerance": 0, "Healthy": False, "Nodes": [lost], "Problems": ["s2 does not answer: no answer"]}
+    body |= {"Causes": [], "Details": [], "Notices": [], "Warnings": []}
     for _ in range(2):
         server.will_answer("GET", "/v1/operator/health", json=body)
     result = await cli("operator", "health")

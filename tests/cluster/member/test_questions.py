@@ -5,7 +5,6 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.api import NoLeader
-from cluster.member.peers import ECHOES
 from cluster.member.reads import REPEAT_AFTER, Echoes, LeaderQuestions, LinearizableReads
 from tests.simulation.loop import NodeLoop, Scheduler
 
@@ -189,13 +188,13 @@ def test_only_a_leader_with_an_application_answers(member, questions):
 
 
 @pytest.mark.parametrize(
-    ("leads", "term", "features", "echoed"),
-    [(True, 3, [ECHOES], [0, 2]), (False, 3, [ECHOES], []), (True, 2, [ECHOES], []), (True, 3, [], [])],
-    ids=["leader", "follower", "earlier term", "older peer"],
+    ("leads", "term", "echoed"),
+    [(True, 3, [0, 2]), (False, 3, []), (True, 2, [])],
+    ids=["leader", "follower", "earlier term"],
 )
-def test_a_leader_echoes_answers_of_its_own_term_twice_in_a_heartbeat(member, leads, term, features, echoed):
+def test_a_leader_echoes_answers_of_its_own_term_twice_in_a_heartbeat(member, leads, term, echoed):
     member.engine.leads = leads
-    echoes, sent = Echoes(member, SimpleNamespace(last_meta=lambda peer: features)), []
+    echoes, sent = Echoes(member), []
     for round_ in range(4):
         echoes.answered("s2", term, round_)
         sent += member.wait(0.25)

@@ -6,7 +6,6 @@ import pytest
 
 from tests.core.machine import Machine, allocation, machine_with_plugin, volume
 from volstore.api.volumes.restoring import _registering
-from volstore.core.claims.access_modes import is_used_as_stored
 from volstore.core.claims.allocation_commands import PutAllocations
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import READ, READY_TO_FREE, WRITE
@@ -117,12 +116,6 @@ def test_a_removed_volume_has_its_modes_in_the_history():
     index = machine.done(RegisterVolumes((volume(),))).index
     machine.done(DeregisterVolume("default", "v"))
     assert shown_modes(as_of(machine.restored().state, "default", "v", index)) == (volume().access_mode, "file-system")
-
-
-@pytest.mark.parametrize(("modes", "as_stored"), [(ONE, True), (MANY, False)])
-def test_only_a_volume_with_modes_of_its_own_is_used_as_stored(modes, as_stored):
-    machine = stored(modes, MANY)
-    assert is_used_as_stored(machine.state, machine.volume("v")) == as_stored
 
 
 @pytest.mark.parametrize(

@@ -37,7 +37,6 @@ from volstore.protocol.replicas import ALONE, DETACHED, DISK_FAILED, LET_GO, PAR
 
 def test_servers_and_hosts_of_the_last_release_are_asked_for_nothing_new():
     old = held(level=11)
-    assert told(old) is None
     assert "is no request about a copy" in refusal(old, request(old, "b", WENT_BACK))
     found(mixed := held(), "a")
     assert "upgrade that node" in refusal(mixed, CompareCopies(*DISK))

@@ -68,7 +68,7 @@ def test_the_holder_also_waits_for_a_current_copy_that_starts_after_a_shutdown(l
     machine = returned(level=level)
     sees(machine, "b", disk=disk)
     orders = orders_for(machine.state, machine.state.replicas.get(DISK), "b")
-    assert (yields(machine), orders.wanted, orders.trusts_shutdowns) == (waits, waits, waits)
+    assert (yields(machine), orders.wanted) == (waits, waits)
 
 
 @pytest.mark.parametrize(("disk", "promoted"), [("Consistent", "ab"), ("UpToDate", "a")])

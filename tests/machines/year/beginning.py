@@ -1,4 +1,4 @@
-"""The cluster with which a year begins: release 0.4.0 on three guests, each of which is a server and a node.
+"""The cluster with which a year begins: the last release on three guests, each of which is a server and a node.
 
 The copies travel through WireGuard. The hosts a and c have a pool file, and b has a spare disk. PostgreSQL runs in
 Docker on a or b, with its tables on the volume `pg` and its log on the volume `wal`. All hosts wait for the ledger.
@@ -19,6 +19,7 @@ from tests.machines.disks import USUAL
 from tests.machines.lab import Lab, at_once
 from tests.machines.pools import PoolFile, SpareDisk
 from tests.machines.three_hosts import DATA, IMAGE, SHARED_DISK
+from tests.process.builds import LAST_RELEASE, RELEASES
 
 SERVICES = {"pg": ("pg", "wal"), "ledger": ("ledger",)}
 """The volumes of each service. The holder has each volume at /srv/NAME."""
@@ -86,7 +87,7 @@ def storage_of(host):
 
 
 def _install_release(*hosts):
-    at_once(*(partial(prepare_host, host, package.of_release("9c88811d", "0.4.0")) for host in hosts))
+    at_once(*(partial(prepare_host, host, package.of_release(LAST_RELEASE, RELEASES[-1].version)) for host in hosts))
     wireguard.set_up(*hosts)
 
 
@@ -116,7 +117,7 @@ def _make_database(a, b, c):
 
 
 def _start_services(*hosts):
-    """Release 0.4.0 needs handwritten units."""
+    """The units are handwritten, and the first month replaces them."""
 
     def on(host):
         services = [service for service, names in HOSTS_OF.items() if host.name in names]

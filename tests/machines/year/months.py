@@ -65,7 +65,7 @@ class Months:
         self.happened, self.refused = Counter(), Counter()
 
     def first_month(self):
-        """The upgrade. Release 0.4.0 doesn't keep the laws under the other faults, so only links fail meanwhile."""
+        """The upgrade from the last release, while links fail."""
         site, hosts = self._site, self._random.sample(list(self._site.hosts.values()), 3)
         site.tools.until(lambda: site.tools.records() and len(site.database.committed()) > 1, "both services write")
         upgrades = [(upkeep.upgrade, host, self._fork()) for host in hosts]

@@ -32,7 +32,7 @@ async def test_only_a_turn_that_the_run_takes_up_can_leave_a_container_behind(tm
     mounting, unfinished = Fake(claims=Fake(of_volume=lambda *_: [claim])), UnfinishedServices(tmp_path)
     turns = ServiceTurns(Fake(work=None), Fake(of=lambda *_: []), mounting, AsyncMock(), None, unfinished)
     run = run_of("run", Fake(namespace="default", volume="db", path="/db"), "owner", {"HasCgroup": 1, "InTurn": 1})
-    row = Fake(state="holding", service=None, holder="", obstacle="")
+    row = Fake(state="holding", service=Service(), holder="", obstacle="")
 
     assert ((await turns.next_update(run, row)).kind, run.key in unfinished) == ("turn", True)
     await turns.end(run, {"Turn": 1}, "", "", None)

@@ -16,7 +16,13 @@ from volstore.node.power import PowerCut
 from volstore.protocol.work import FenceDevice, Switch
 
 OPTIONS = {"ip": "10.0.9.1", "password": "a 'b' $c"}
-DEVICE = FenceDevice(node_id="n", program="fence_test", options=OPTIONS)
+
+
+def device_of(**switch):
+    return FenceDevice(node_id="n", groups=[[Switch(**switch)]], **switch)
+
+
+DEVICE = device_of(program="fence_test", options=OPTIONS)
 
 
 async def switch_off(programs, device=DEVICE, seconds=90):
@@ -85,10 +91,10 @@ async def test_a_program_that_others_could_change_is_not_run(program, tmp_path):
 
 async def test_the_agent_does_not_trust_the_registry_with_a_device(program, tmp_path):
     for device, why in (
-        (FenceDevice(node_id="n", program="../fence_test"), "without a directory"),
-        (FenceDevice(node_id="n", program="fence_test", options={"action": "reboot"}), "chooses the action"),
-        (FenceDevice(node_id="n", program="fence_crosslink"), "switches nothing off"),
-        (FenceDevice(node_id="n", program="fence_other"), "No such file"),
+        (device_of(program="../fence_test"), "without a directory"),
+        (device_of(program="fence_test", options={"action": "reboot"}), "chooses the action"),
+        (device_of(program="fence_crosslink"), "switches nothing off"),
+        (device_of(program="fence_other"), "No such file"),
     ):
         assert why in (await switch_off(program(), device)).message
     assert not (tmp_path / "asked").exists()

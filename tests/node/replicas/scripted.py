@@ -15,6 +15,7 @@ from volstore.node.replicas.notes import Notes
 from volstore.node.replicas.pair_store import PairStore
 from volstore.node.replicas.rounds import Rounds, Surroundings
 from volstore.node.work import RegistryUnavailable
+from volstore.protocol.copy_checks import CheckOrders
 from volstore.protocol.replica_notes import Note
 from volstore.protocol.replicas import CURRENT, Copy, Granted, Orders, Pair, Replica
 
@@ -38,7 +39,7 @@ def orders(own=CURRENT, other=CURRENT, *, wanted=True, epoch=EPOCH, **roles):
 
 def replica(told, checks=None):
     named = {"plugin_id": KEY.plugin_id, "external_id": KEY.external_id, "minor": MINOR, "port": MINOR}
-    return Replica(content="ext4", orders=told, secret="xyzzy", size=SIZE, checks=checks, **named)
+    return Replica(content="ext4", orders=told, secret="xyzzy", size=SIZE, checks=checks or CheckOrders(), **named)
 
 
 class ScriptedHost:
@@ -59,6 +60,7 @@ class ScriptedHost:
         )  # fmt: skip
         self.rounds = Rounds(host, KEY, "own", lambda: None)
         self.rounds.tell(replica(told))
+        self.rounds._barred = seen.connection == drbd.CONNECTED  # A node agent bars a connection as soon as it sees one.
 
     async def round(self):
         """Run one round and the plugin's call that it begins, and return their deeds."""

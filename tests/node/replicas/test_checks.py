@@ -31,7 +31,9 @@ class CheckedHost(ScriptedHost):
         return 4096
 
     async def raise_marks(self, copies):
-        return [known + 1 for _, _, known in copies]
+        marks = [known + 1 for _, _, known in copies]
+        self.mark = max(self.mark, *marks)
+        return marks
 
     async def report_checks(self, reported):
         self.reports += reported
@@ -52,9 +54,7 @@ async def host(tmp_path, monkeypatch):
     return host
 
 
-async def test_old_servers_get_no_report_a_blank_copy_no_mark_and_an_idle_copy_no_further_marks(host):
-    await host.ticks(None)
-    assert host.reports == []
+async def test_a_blank_copy_gets_no_mark_and_an_idle_copy_no_further_marks(host):
     await host.ticks(CheckOrders(), blank=True)
     await host.ticks(CheckOrders())
     assert [report.mark for report in host.reports] == [0, 1, 2]
@@ -69,9 +69,9 @@ async def test_a_copy_is_read_and_then_compared_only_while_it_is_in_step(host):
     assert (host.reports[-1].ended, host.reports[-1].failure) == (6, "the copies aren't in step")
 
 
-async def test_a_source_that_has_read_its_copy_tries_again_also_under_old_servers(host):
+async def test_a_source_that_has_read_its_copy_tries_again(host):
     host.rounds.resyncs.must_read = True
-    assert (await host.ticks(None), host.rounds.resyncs.must_read) == (["read"], False)
+    assert (await host.ticks(CheckOrders()), host.rounds.resyncs.must_read) == (["read"], False)
 
 
 async def test_the_watch_over_a_long_resync_does_not_make_an_old_error_look_stuck(host):
@@ -135,12 +135,12 @@ async def test_what_was_read_before_the_disk_failed_proves_nothing(host, monkeyp
 
     monkeypatch.setattr(Comparer, "read_through", read_through)
     host.rounds.resyncs.must_read = True
-    await host.ticks(None)
+    await host.ticks(CheckOrders())
     host.seen, host.after = STOPPED, {"attach": LONE}
-    for _ in range(2 * is_attached_again):
-        await host.round()
-    await host.ticks(None)
+    if is_attached_again:
+        print([await host.round() for _ in range(6)]); assert 0
+    await host.ticks(CheckOrders())
     reads[0].set()
-    await host.ticks(None)
+    await host.ticks(CheckOrders())
     assert (host.rounds.resyncs.must_read, len(reads)) == (True, 1 + is_attached_again)
     await host.checks._tasks.stop()

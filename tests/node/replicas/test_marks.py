@@ -85,6 +85,7 @@ async def test_a_running_copy_that_went_back_stops_and_asks_for_nothing(tmp_path
 
 async def test_a_primary_bars_its_connection_and_connects_anew_once_it_may_go_on_alone(tmp_path):
     host = marked(tmp_path, orders(owner="own"), PRIMARY)
+    host.rounds._barred = False
     assert await deeds(host, 4) == ["read mark", "net-options"]
     host.seen = replace(PRIMARY, connection=drbd.CONNECTING, peer_disk=drbd.OUTDATED)
     host.after["disconnect --force=yes"] = replace(host.seen, connection=drbd.STANDALONE)

@@ -421,18 +421,15 @@ async def test_a_disk_is_attached_after_a_grant_and_with_our_handler(start, hole
     assert host.pairs.may_have_holes(KEY)
 
 
-TRUSTING = replace(orders(wanted=False), trusts_shutdowns=True)
-
-
 async def test_a_copy_that_was_detached_in_order_starts_without_saying_detached(start):
-    host = without_holes(start(TRUSTING, STOPPED))
+    host = without_holes(start(orders(wanted=False), STOPPED))
     assert [await host.round() for _ in range(3)] == [["ProvideCopy"], ["ask let-go"], ["use handler", "attach"]]
     assert not host.pairs.left_in_order(KEY)
 
 
 @pytest.mark.parametrize(("error", "says"), [("FAILED_PRECONDITION", True), ("NOT_FOUND", True), ("INTERNAL", False)])
 async def test_such_a_copy_says_detached_only_if_its_disk_is_failed_or_lost(start, error, says):
-    host = without_holes(start(TRUSTING, STOPPED))
+    host = without_holes(start(orders(wanted=False), STOPPED))
     host.plugin_error = error
     assert [await host.round() for _ in range(2)] == [["ProvideCopy"], ["ask detached"] * says]
 

@@ -31,20 +31,15 @@ IN_ORDER = replace(STOPPED, left_in_order=True)
 UNCOMPARED = replace(STANDBY, has_full_bitmap=True)
 
 
-def trusting(*states, **more):
-    return replace(idle(*states, **more), trusts_shutdowns=True)
-
-
 def leading(*states, **more):
     return replace(idle(*states, **more), leads=True)
 
 
 CASES = {
-    "17: a crashed copy says detached": (trusting(), STOPPED, "detached"),
-    "17: so does an orderly copy that isn't current": (trusting(UNPROVEN), IN_ORDER, "detached"),
-    "17: or has older servers": (idle(), IN_ORDER, "detached"),
-    "17: an orderly copy waits for its disk": (trusting(), replace(IN_ORDER, disk_works=False), Do.WAIT),
-    "17: and minds its mark": (trusting(), replace(IN_ORDER, went_back=True), "went-back"),
+    "17: a crashed copy says detached": (idle(), STOPPED, "detached"),
+    "17: so does an orderly copy that isn't current": (idle(UNPROVEN), IN_ORDER, "detached"),
+    "17: an orderly copy waits for its disk": (idle(), replace(IN_ORDER, disk_works=False), Do.WAIT),
+    "17: and minds its mark": (idle(), replace(IN_ORDER, went_back=True), "went-back"),
     "17: it meets a current copy": (idle(), RESTARTED, Do.CONNECT),
     "17: but not the owner": (idle(owner="other"), RESTARTED, Do.WAIT),
     "17: nor an unproven copy": (idle(CURRENT, UNPROVEN), RESTARTED, Do.WAIT),
@@ -139,7 +134,7 @@ def test_the_next_step(case):
         (owner(), LONE, Do.PROMOTE, ["take-over", "promote"]),
         (orders(), STOPPED, Do.ATTACH, ["detached"]),
         (orders(BEHIND), STOPPED, Do.ATTACH, ["detached"]),
-        (trusting(), IN_ORDER, Do.ATTACH, ["let-go"]),
+        (idle(), IN_ORDER, Do.ATTACH, ["let-go"]),
         (orders(CURRENT, UNPROVEN), RESTARTED, Do.PROMOTE, ["take-over", "promote"]),
     ],
 )

@@ -31,7 +31,7 @@ def test_a_follower_learns_of_the_full_disk_of_another_and_then_of_its_silence()
     assert found(second, status("s2", peers=without("s3")), KEPT_SECONDS) == {"server/s3/silent"}
 
 
-def test_servers_of_an_older_release_share_nothing_and_are_no_problem():
+def test_servers_that_have_shared_nothing_yet_are_no_problem():
     assert found(StatusBoard(), status("s2")) == set()
 
 

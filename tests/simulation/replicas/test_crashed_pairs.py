@@ -33,7 +33,10 @@ def test_the_promises_hold_with_orderly_shutdowns(faults):
 
 
 def test_rule_17_a_copy_that_says_detached_after_its_shutdown_gets_the_holes_of_a_crashed_holder(monkeypatch):
-    without(monkeypatch, trusts_shutdowns=False)
+    real = steps._start
+    monkeypatch.setattr(
+        steps, "_start", lambda orders, seen, granted: real(orders, replace(seen, left_in_order=False), granted)
+    )
     with pytest.raises(Counterexample, match=LOST):
         search(ModelWithShutdowns(), [PANIC, SHUTDOWN])
 

@@ -35,6 +35,7 @@ from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.lifecycle.actions.expanding import owed_by
 from volstore.core.lifecycle.commands import CancelVolumeOperation
 from volstore.core.lifecycle.rows import OPERATION_PREFIX
+from volstore.core.nodes.rows import reported
 from volstore.core.standbys import one_writer
 from volstore.core.standbys.rows import Standby
 from volstore.core.state import State
@@ -44,6 +45,7 @@ from volstore.core.volumes.rows import Capability, MountOptions
 from volstore.core.wording import for_people, node_name
 from volstore.http import toolkit as http
 from volstore.protocol import reports, work
+from volstore.protocol.versions import too_old_agent
 
 # A node agent reads its work here, and people read the same node's volumes.
 
@@ -73,6 +75,10 @@ class ReadWork(Struct, frozen=True):
             raise http.NotFound(
                 f"node {http.printable(self.node_id)} is none that manages its volumes: report it so first"
             )
+        # The status 403 makes a node agent register again, which corrects an outdated version in its row. Heartbeats
+        # are still taken, because a host must not be switched off for its version.
+        if (node := state.node(host.id)) is not None and (why := too_old_agent(reported(node).attributes)):
+            raise ApiError(403, why)
         attached = state.attachments.on_node(host.id)
         operations = [
             operation for operation in state.attachments.assigned_to(host.id) if not call_waits(state, operation)

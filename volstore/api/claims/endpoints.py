@@ -24,7 +24,6 @@ from volstore.core.acl.callers import MOUNT, Rights, sees_allocation
 from volstore.core.attachments.rows import ATTACHED, Attachment
 from volstore.core.backups.restored import waits
 from volstore.core.claims import commands as claim_commands
-from volstore.core.claims.access_modes import is_used_as_stored
 from volstore.core.claims.reasons import reason_of_conflict
 from volstore.core.claims.rows import READ, READY_TO_FREE, RELEASE, TAKEN
 from volstore.core.commands import Command, may
@@ -241,23 +240,14 @@ def _claim_or_release(call: http.Call, asked: ClaimRequest) -> claim_commands.Cl
         asked.access_mode,
         asked.attachment_mode,
     )
-    known = call.service.registry.state
-    return claim_commands.ClaimVolume(
-        *fields, asked.share, asked.resume, is_used_as_stored(known, known.volume(namespace, id))
-    )
+    return claim_commands.ClaimVolume(*fields, asked.share, asked.resume)
 
 
 def _foreseen(state: State, command: Command) -> Refusal | None:
-    """Return the refusal that the command would certainly get, before it reaches the log.
-
-    A claim with `as_stored` is checked in full here, because the older command to which it may fall back checks less.
-    """
+    """Return the refusal that the command would certainly get, before it reaches the log."""
     if isinstance(command, claim_commands.ClaimVolume) and (refusal := _unmountable(state, command)):
         return refusal
-    if not (isinstance(command, claim_commands.ClaimVolume) and command.as_stored):
-        return claim_commands.foreseen_refusal(state, command)
-    used = claim_commands.check_use(state, command)
-    return used if isinstance(used, Refusal) else None
+    return claim_commands.foreseen_refusal(state, command)
 
 
 def _unmountable(state: State, command: claim_commands.ClaimVolume) -> Refusal | None:

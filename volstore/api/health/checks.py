@@ -158,7 +158,7 @@ CHECKS = [
     Check(lambda seen: of_failover(seen.state), _of_no_volume),
     Check(lambda seen: of_refused_uses(seen.state)),
     Check(lambda seen: seen.flapping.problems(seen.state)),
-    Check(lambda seen: of_versions(seen.state, seen.servers, seen.now), _of_no_volume, only_notices=True),
+    Check(lambda seen: of_versions(seen.state, seen.servers, seen.now), _of_no_volume),
     Check(lambda seen: of_local_volumes(seen.state), _of_no_volume, only_notices=True),
     Check(lambda seen: of_early_mounts(seen.state), _of_no_volume),
     Check(lambda seen: renewal_problems(seen.state), _of_no_volume),

@@ -39,6 +39,7 @@ from volstore.core.store.errors import ApiError
 from volstore.core.store.rows import RowChanged
 from volstore.core.volumes.rows import Volume
 from volstore.http import toolkit as http
+from volstore.protocol.versions import too_old_agent
 
 _ORDER = Order(attrgetter("id"))
 
@@ -190,6 +191,8 @@ async def _put(call: http.Call) -> http.Reply:
         raise ApiError(
             400, f"validation: the body says nothing of node {http.printable(path_id)}: give it a Name, at least"
         )
+    if report.manages and (why := too_old_agent(node.attributes)):
+        raise ApiError(409, why)
     call.caller.shows(call.service.registry.state, node.secret_hash)
     done = await http.commit(call, node_commands.ReportNode(replace(node, id=path_id), report.manages), _vouched)
     return done.reply(_reported(call, done.index))

@@ -54,8 +54,7 @@ class BackupSchedule:
 @dataclass(frozen=True, slots=True)
 class ServerStatus:
     """What a server reports about itself. Indexes are those of the log, except `fsm_index`. Durations are in seconds,
-    and dates in seconds since 1970. A field that says why something fails is "" while all is well. An older server
-    doesn't send all fields.
+    and dates in seconds since 1970. A field that says why something fails is "" while all is well.
 
     - `digest` is the hash of the state at `fsm_index`, in hexadecimal. It differs between members only if their states
       do.
@@ -80,7 +79,7 @@ class ServerStatus:
       and `started` is when its process began.
     - `safeguards` has the state of each safeguard that the other fields don't cover, under the name of its setting. The
       state is "" if the safeguard is off.
-    - `heartbeat_interval` and the two election time-outs are its settings of these names, or 0 if it doesn't say.
+    - `heartbeat_interval` and the two election time-outs are its settings of these names.
     - `notify_program` is its setting of that name. `notify_faults` says by channel why it can't deliver notifications.
     - `reload_fault` says why it has refused its last reload, and so goes on with its earlier settings.
     """

@@ -16,10 +16,7 @@ SET = "set"
 
 
 def states_of(servers: Iterable[ServerStatus]) -> dict[str, dict[str, list[str]]]:
-    """Group the servers' names by setting, and then by the state of that setting. The state "" means "off".
-
-    Servers before 0.3.0 report only their keys and backups, so they are left out for the other settings.
-    """
+    """Group the servers' names by setting, and then by the state of that setting. The state "" means "off"."""
     found: dict[str, dict[str, list[str]]] = {}
     for server in servers:
         states = {

@@ -23,7 +23,6 @@ from volstore.core.store.errors import ApiError
 from volstore.core.volume_backups import catalogue
 from volstore.core.volume_backups.commands import (
     RemoveBackupTarget,
-    ScheduleBackups,
     SettingUp,
     SetUpBackups,
     SetUpBackupsWithMode,
@@ -117,9 +116,6 @@ async def _set_up(call: http.Call) -> http.Reply:
 
 async def _schedule(call: http.Call) -> http.Reply:
     asked = replace(http.read_json(call.body, _SCHEDULE), namespace=call.query.namespace)
-    if asked.thinning is None and asked.bandwidth is None:  # This command also works during an upgrade.
-        plain = ScheduleBackups(asked.namespace, asked.every, asked.keep, asked.at, asked.off)
-        return (await http.commit(call, plain)).reply()
     return (await http.commit(call, asked)).reply()
 
 

@@ -82,7 +82,7 @@ def placed(
     """Give each volume of a body its namespace, and split off what its row doesn't hold.
 
     Returns the volumes, the names of the fields that each gave as empty, their failover, and their other facts.
-    Failover is separate because a register of level 9 can set it too. As in Nomad since 1.3, a volume goes to the
+    Failover is separate because the register's command has a field for it. As in Nomad since 1.3, a volume goes to the
     namespace that it names, and otherwise to the request's.
     """
     volumes = tuple([volume if volume.namespace else replace(volume, namespace=namespace) for volume in given])

@@ -244,7 +244,7 @@ def _missing(socket_path: Path) -> list[str]:
         status = answer(socket_path, {"Do": "status"})
     except Failed as error:
         return [error.message.removeprefix("Error: ")]
-    return list(status.get("Missing", ["the node agent is too old to say what is missing: restart it"]))
+    return list(status["Missing"])
 
 
 # `volstore node adopt`, `cancel` and `hosts-checked` repair differences between the nodes and the registry.

@@ -30,12 +30,7 @@ def show_standbys(client: SyncClient, volume: dict[str, Any]) -> None:
     if not client.of_volstore:
         return
     with failing("querying standbys"):
-        try:
-            rows = client.get(_STANDBYS, volume_id=volume["ID"], namespace=volume["Namespace"])
-        except HttpError as error:
-            if error.status == 404:
-                return  # The server is too old to know standbys, as in the middle of an upgrade.
-            raise
+        rows = client.get(_STANDBYS, volume_id=volume["ID"], namespace=volume["Namespace"])
     if rows:
         echo("\nStandbys")
         now = time.time()
@@ -43,7 +38,7 @@ def show_standbys(client: SyncClient, volume: dict[str, Any]) -> None:
         table(
             ["Node", "State", "Since", "Obstacle"],
             [
-                [row["NodeName"], row["State"], ago(row["Since"], now), row["Obstacle"] or row.get("Difference", "")]
+                [row["NodeName"], row["State"], ago(row["Since"], now), row["Obstacle"] or row["Difference"]]
                 for row in rows
             ],
         )
@@ -95,7 +90,7 @@ def _about_data(client: SyncClient, volume_id: str) -> list[str]:
     try:
         problems = client.get(f"/v1/volume/csi/{segment(volume_id)}/problems", notices="true")
     except HttpError as error:
-        if error.status not in (400, 403, 404):  # The server is too old, or the move itself will say what is wrong.
+        if error.status not in (403, 404):  # The move itself will say what is wrong.
             raise
         return []
     return [one["Text"] for one in problems if one["Kind"] in ("data-misplaced", "volume-empty", "left-behind")]
@@ -143,7 +138,7 @@ def _follow(client: SyncClient, volume_id: str, node_id: str, until: float) -> N
         mine = next((row for row in rows if row["NodeID"] == node_id), None)
         if mine is None:
             raise Failed(f"Error moving volume: volstore run has ended on that node; see its log, and {status}")
-        if mine["State"] == "holding" and not mine.get("Unready"):  # Servers of 0.3.0 don't send that field.
+        if mine["State"] == "holding" and not mine["Unready"]:
             return
         if has_held and mine["State"] != "holding":
             raise Failed(
@@ -162,7 +157,7 @@ def _follow(client: SyncClient, volume_id: str, node_id: str, until: float) -> N
             )
         keepers.add(mine["HolderID"])
         if time.monotonic() >= until:
-            if has_held and not mine.get("IsFailing"):  # Servers of 0.4.0 don't send that field.
+            if has_held and not mine["IsFailing"]:
                 complain(f"Warning: {_why_waiting(client, volume_id, rows, mine)}; see {status}")
                 return
             raise Failed(f"Error moving volume: the time is over, and the move goes on; see {status}")

@@ -136,7 +136,7 @@ def _refuse_to_delete(namespace: str, volume: str) -> None:
     socket_path = Path(os.environ.get(SOCKET_VARIABLE) or DEFAULT_SOCKET)
     try:
         found = answer(socket_path, {"Do": "findings", "Volume": volume, "Namespace": namespace})
-    except Failed:  # A unit must be removable without a node agent too, and one of 0.5.0 has no findings.
+    except Failed:  # A unit must be removable without a node agent too.
         return
     if found and found["WouldDelete"]:
         stop = command_line("service stop", volume, **({} if namespace == "default" else {"namespace": namespace}))
@@ -201,7 +201,7 @@ def _findings(socket_path: Path, service: Service, seconds: float, is_final: Cal
     try:
         while (found := answer(socket_path, asked)) and not is_final(found) and time.monotonic() < end:
             time.sleep(0.3)
-    except Failed as error:  # A node agent of 0.5.0 doesn't know the request.
+    except Failed as error:
         complain(f"Warning: the service can't be checked: {error.message.removeprefix('Error: ')}")
         return {}
     return found or {}
@@ -216,8 +216,8 @@ def _tell_difference(socket_path: Path, service: Service) -> None:
 def _tell_verdict(socket_path: Path, service: Service) -> None:
     """Wait until the run has looked at its containers and volumes, and say which data would move with the service."""
 
-    def is_final(found: Line) -> bool:  # A run or a node agent of 0.6.0 doesn't say whether the verdict is settled.
-        return bool(found["Misplaced"] or found.get("IsSettled", found["IsChecked"]) or not found["IsDue"])
+    def is_final(found: Line) -> bool:
+        return bool(found["Misplaced"] or found.get("IsSettled") or not found["IsDue"])
 
     found = _findings(socket_path, service, _VERDICT_SECONDS, is_final)
     accept = _service_command("accept", service)

@@ -80,8 +80,7 @@ def _body(
     off_timeout: float | None,
     status_timeout: float | None,
 ) -> dict[str, Any]:
-    """Build the body of the request. It has only the fields that the user gave, so that a server of 0.2.0, which
-    refuses the newer fields, still accepts a plain device."""
+    """Build the body of the request, with only the fields that the user gave."""
     given = [(f"argument {number}", text) for number, text in enumerate(options, 3)]
     if options_file is not None:
         given += _lines(*read_file(options_file))

@@ -110,7 +110,7 @@ def _options(client: SyncClient, node: Row, plugin_id: str, servers: Sequence[st
 
 
 def _reported(client: SyncClient, node: Row, plugin_id: str, key: str, placeholder: str, remarks: list[str]) -> str:
-    """Return an attribute of the lost node. Nodes of 0.6.0 lack it, so the next best is that of another node."""
+    """Return an attribute of the lost node. If the node's stored report lacks it, take that of another node."""
     if value := (node["Attributes"] or {}).get(key):
         return str(value)
     lead = f"The lost host hasn't reported the {placeholder.lower()} of its plugin {plugin_id}"

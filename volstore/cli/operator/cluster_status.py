@@ -1,7 +1,7 @@
 """Prints what `volstore status` shows on a terminal: where services run after a failover, the problems, then hosts,
 storage, services, copies, the figures that say whether the data is safe, and the latest incidents.
 
-Each part is left out if the token may not read it, or if the server is too old to have it.
+Each part is left out if the token may not read it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,6 @@ from volstore.common.text import printable
 from volstore.protocol.sample_nodes import NODE_PREFIX
 from volstore.protocol.volume_users import listed
 
-_NOT_OFFERED = (403, 404, 405)
 _MOST_ROWS = 12
 """A table has at most so many rows. Those that need attention come first."""
 _MOST_INCIDENTS = 5
@@ -52,12 +51,12 @@ def show_cluster(client: SyncClient, servers: dict[str, str]) -> None:
 
 
 def _offered(client: SyncClient, what: str, path: str, **parameters: str) -> Any:
-    """Return the answer, or None if the server doesn't offer it to this token. Raises Failed."""
+    """Return the answer, or None if the token may not read it. Raises Failed."""
     with failing(f"querying {what}"):
         try:
             return client.get(path, **parameters)
         except HttpError as error:
-            if error.status not in _NOT_OFFERED:
+            if error.status != 403:
                 raise
             return None
 
@@ -83,7 +82,7 @@ def show_trouble(client: SyncClient) -> None:
     except Failed as error:
         complain(f"Problems aren't shown. {error}")
         return
-    if health is not None and (health["Problems"] or problems.notices_in(health)):
+    if health is not None and (health["Problems"] or health["Notices"]):
         with redirect_stdout(sys.stderr):
             echo()
             _show_problems(health)
@@ -93,7 +92,7 @@ def _show_problems(health: Row | None) -> None:
     if health is None:
         echo("Problems aren't shown, because your token may not read the cluster's health.")
         return
-    causes, notices = problems.causes_in(health), problems.notices_in(health)
+    causes, notices = problems.causes_in(health), health["Notices"]
     verdict = _counted(len(causes), "problem") if causes else "No problems"
     echo(verdict + (f", {_counted(len(notices), 'notice')}" if notices else "") + (":" if causes or notices else "."))
     problems.show_causes(health, causes, problems.MOST_EFFECTS)
@@ -175,7 +174,6 @@ def _read_safety(client: SyncClient) -> Row:
 
 
 def _failed_over(counts: Row) -> list[str]:
-    """Servers before 0.6.0 don't say where services are after a failover."""
     return [printable(place["Text"]) for place in counts.get("FailedOver", ())]
 
 
@@ -195,7 +193,7 @@ def _safety(counts: Row) -> list[tuple[str, str]]:
 def _oldest_backup(client: SyncClient) -> list[tuple[str, str]]:
     """Say how old the data would be after a restore, at worst."""
     plans = _offered(client, "backups", "/v1/volumes/backups/schedules", namespace="*") or []
-    lasts = [(plan, plan.get("LastReliable", plan["Last"])) for plan in plans]  # An older server has only `Last`.
+    lasts = [(plan, plan["LastReliable"]) for plan in plans]
     saved = [(plan, last["Time"]) for plan, last in lasts if last and last["State"] != "damaged"]
     if not saved:
         return []
@@ -218,6 +216,6 @@ def _registry_backup(health: Row | None) -> list[tuple[str, str]]:
     if health is None:
         return []
     servers = [member["Node"] for member in health["Nodes"] if member["Node"]]
-    times = [when for one in servers for when in (one.get("last_backup"), (one.get("schedule") or {}).get("last"))]
+    times = [when for one in servers for when in (one["last_backup"], (one["schedule"] or {}).get("last"))]
     last = max(filter(None, times), default=0)
     return [("Registry backup", ago(int(last * 1e9), time.time()) if last else "none since the servers started")]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from http import HTTPStatus
 from typing import Any
 
 import click
@@ -12,7 +11,7 @@ from volstore.cli_common.arguments import Group, connected, output_options, read
 from volstore.cli_common.output import Failed, Form, complain, echo, failing, fields, table
 from volstore.cli_common.paging import Paging, choice_options
 from volstore.cli_common.questions import is_typed_by_hand
-from volstore.client import HttpError, SyncClient
+from volstore.client import SyncClient
 
 _PATH = "/v1/operator/failover"
 
@@ -48,7 +47,7 @@ def resume(client: SyncClient, yes: bool) -> None:
     This also lifts the limit on fences in a row for those so far, and ends the time to boot after a cold start.
     """
     with failing("asking what would be destroyed"):
-        deletes = _deletes(client)
+        deletes = client.get(f"{_PATH}/deletes")
     if deletes["Count"]:
         complain("Once failover is resumed, these are destroyed:")
         for entry in deletes["Listed"]:
@@ -69,17 +68,6 @@ def _ask() -> None:
     raise Failed("Nothing was changed. To keep them, change their schedules, or run volstore volume restore")
 
 
-def _deletes(client: SyncClient) -> dict[str, Any]:
-    """Ask what waits for the resume. Nothing does on a server that is too old to know. Raises ClientError."""
-    try:
-        found: dict[str, Any] = client.get(f"{_PATH}/deletes")
-    except HttpError as error:
-        if error.status != HTTPStatus.NOT_FOUND:
-            raise
-        return {"Count": 0, "Listed": [], "Reason": ""}
-    return found
-
-
 def _volume(entry: dict[str, Any]) -> str:
     return f"{entry['Namespace']}/{entry['VolumeID']}"
 
@@ -91,7 +79,11 @@ def _volume(entry: dict[str, Any]) -> str:
 def status(client: SyncClient, paging: Paging, form: Form) -> None:
     """Show whether failover is paused or braked, what a resume would destroy, and the last fences."""
     with failing("querying failover"):
-        found = {**client.get(_PATH), "Fences": paging.choose(client.get("/v1/fences")), "Deletes": _deletes(client)}
+        found = {
+            **client.get(_PATH),
+            "Fences": paging.choose(client.get("/v1/fences")),
+            "Deletes": client.get(f"{_PATH}/deletes"),
+        }
     if form.prints(found):
         return
     state = f"paused: {found['Reason']}" if found["Paused"] else "active"

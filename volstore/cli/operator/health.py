@@ -20,15 +20,17 @@ from urllib.parse import urlsplit
 
 import click
 
-from volstore.cli.operator.problems import causes_in, notices_in, show_causes, show_notices
+from volstore.cli.operator.problems import causes_in, show_causes, show_notices
 from volstore.cli.volumes import copy_states, overview
 from volstore.cli_common.arguments import Duration, SingleDash, connected, output_options, reading
 from volstore.cli_common.output import Failed, Form, complain, echo, failing, fields, table, write_private
 from volstore.client import ClientError, SyncClient, members_of
 from volstore.client.connection import servers_of
+from volstore.client.members import MEMBERS
 from volstore.common.quorum import in_restart_order, majority
 from volstore.common.text import host_and_port, printable, without_node_ids
 from volstore.common.units import format_duration
+from volstore.protocol.versions import too_old_servers
 from volstore.protocol.volume_users import listed
 
 
@@ -55,7 +57,7 @@ def health(client: SyncClient, form: Form) -> None:
         if overview.on_terminal():
             causes = causes_in(found)
         _show_health(found, causes)
-        for warning in found.get("Warnings", ()):
+        for warning in found["Warnings"]:
             complain(f"Warning: {without_node_ids(warning) if overview.on_terminal() else warning}")
     if not found["Healthy"]:
         count = len(causes or found["Problems"])
@@ -95,7 +97,7 @@ def _show_health(found: dict[str, Any], causes: Sequence[dict[str, Any]]) -> Non
     if servers := [server["Node"] for server in found["Nodes"] if server["Node"]]:
         fields(_care(servers))
         echo()
-    notices = [notice for notice in notices_in(found) if notice["Text"] not in found.get("Warnings", ())]
+    notices = [notice for notice in found["Notices"] if notice["Text"] not in found["Warnings"]]
     if notices and not overview.on_terminal():
         # Scripts read the verdict from the last line, and take a volume's name in this output for trouble.
         kinds = ", ".join(dict.fromkeys(notice["Kind"] for notice in notices))
@@ -107,7 +109,7 @@ def _show_health(found: dict[str, Any], causes: Sequence[dict[str, Any]]) -> Non
         show_causes(found, causes)
         show_notices(notices)
         return
-    cures = {entry["Text"]: entry.get("Cure", "") for entry in found.get("Details", ())}
+    cures = {entry["Text"]: entry.get("Cure", "") for entry in found["Details"]}
     for cure, problems in groupby(found["Problems"], key=cures.get):
         for problem in problems:
             echo(f"* {printable(problem)}")
@@ -127,9 +129,9 @@ def _all_clear(spare: int) -> str:
 
 
 def _care(servers: list[dict[str, Any]]) -> list[tuple[str, str]]:
-    """Return the lines about certificates, keys and backups. Older servers don't report all of these."""
-    ends = [(days, server["name"]) for server in servers if (days := server.get("certificate_days")) is not None]
-    saved = [(when, server["name"]) for server in servers if (when := server.get("last_backup")) is not None]
+    """Return the lines about certificates, keys and backups."""
+    ends = [(days, server["name"]) for server in servers if (days := server["certificate_days"]) is not None]
+    saved = [(when, server["name"]) for server in servers if (when := server["last_backup"]) is not None]
     (days, first), (when, last) = min(ends, default=(0, "")), max(saved, default=(0, ""))
     backup = (
         f"{datetime.fromtimestamp(when):%Y-%m-%d %H:%M:%S} (by {last})" if last else "none since the servers started"
@@ -147,7 +149,7 @@ def _care(servers: list[dict[str, Any]]) -> list[tuple[str, str]]:
 
 def _keys(servers: list[dict[str, Any]], field: str) -> str:
     """Name the key that all servers share, or each server's key if they differ."""
-    keys = {server["name"]: server.get(field) or "not encrypted" for server in servers}
+    keys = {server["name"]: server[field] or "not encrypted" for server in servers}
     if len(set(keys.values())) == 1:
         return next(iter(keys.values()))
     return ", ".join(f"{key} ({name})" for name, key in keys.items())
@@ -185,10 +187,11 @@ def restart_plan(client: SyncClient, run: str | None, timeout: float) -> None:
     COMMAND may reboot the host, so --run also waits until the copies of replicated volumes are current again.
     """
     with failing("querying the cluster"):
+        if why := too_old_servers(client.get(MEMBERS)):
+            raise Failed(f"Error: {why}")
         members = members_of(client)
         found = client.get("/v1/operator/health")
-        volumes = copy_states.replicated_volumes(client) if client.of_volstore else []
-    refuse_the_first_release(found)
+        volumes = copy_states.replicated_volumes(client)
     order = in_restart_order([server["Name"] for server in found["Nodes"]], _leader(found))
     # The HTTP address of a member that is away may be unknown, so its host is first taken from its Raft address.
     hosts = {server["name"]: host_and_port(server["raft_address"])[0] for server in _servers(found)}
@@ -222,17 +225,6 @@ def restart_plan(client: SyncClient, run: str | None, timeout: float) -> None:
     echo("All servers were restarted, and have caught up")
 
 
-def refuse_the_first_release(health: dict[str, Any]) -> None:
-    """Raise Failed if a server runs the first release, which can't be upgraded one server at a time. Such a server is
-    recognised by not saying whether it has caught up."""
-    if old := [server["Name"] for server in health["Nodes"] if server["Node"] and "caught_up" not in server["Node"]]:
-        raise Failed(
-            f"the first release runs on {', '.join(old)}, and can't run beside this version. Save a backup, stop all "
-            "servers, upgrade them, and start them again. Before its start, a server with an encryption key needs: "
-            "volstore operator encrypt --encryption-key-file FILE DATA_DIR"
-        )
-
-
 def risk_of_restarting(health: dict[str, Any], name: str, restarted: Collection[str] = ()) -> str:
     """Say why the server `name` must not be restarted now, or return "" if it may be.
 
@@ -258,9 +250,9 @@ def _servers(health: dict[str, Any]) -> list[dict[str, Any]]:
 
 
 def started_at(health: dict[str, Any], name: str) -> float | None:
-    """Return when a server's process began, or None if the server is away or too old to say."""
+    """Return when a server's process began, or None if the server is away."""
     return next(
-        (server["Node"].get("started") for server in health["Nodes"] if server["Name"] == name and server["Node"]), None
+        (server["Node"]["started"] for server in health["Nodes"] if server["Name"] == name and server["Node"]), None
     )
 
 

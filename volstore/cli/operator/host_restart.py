@@ -17,10 +17,12 @@ from datetime import UTC, datetime
 
 from volstore import shipped
 from volstore.agent.config import ConfigError, load
-from volstore.cli.operator.health import refuse_the_first_release, risk_of_restarting, started_at
+from volstore.cli.operator.health import risk_of_restarting, started_at
 from volstore.cli_common.output import Failed, complain, echo
 from volstore.client import ClientError, Connection, SyncClient, segment
+from volstore.client.members import MEMBERS
 from volstore.common.text_files import Unreadable, read_text
+from volstore.protocol.versions import too_old_servers
 from volstore.setup.machine import Machine
 from volstore.setup.members import without
 from volstore.setup.services import Service, Systemd, output_of, program_for_units
@@ -40,6 +42,7 @@ _POLICY, _FORBIDDEN = "/usr/sbin/policy-rc.d", 101
 def restart_host(machine: Machine) -> None:
     """Raises Failed if a step has failed, as when the server must go on, but only after all other steps."""
     Systemd(machine).check_rights()
+    _refuse_to_skip_a_release(machine)
     errors = []
     for step in (_renew_files, _restart_server, _restart_node):
         try:
@@ -48,6 +51,24 @@ def restart_host(machine: Machine) -> None:
             errors.append(error.message)
     if errors:
         raise Failed("\n".join(errors))
+
+
+def _refuse_to_skip_a_release(machine: Machine) -> None:
+    """Raise Failed if a server of this host's cluster is too old to run beside this version."""
+    try:
+        why = too_old_servers(_own_server(machine)[1].get(MEMBERS))
+    except (ConfigError, Unreadable, ClientError):
+        return  # No server runs here, or its restart will report the error. Each process also checks at its start.
+    if why:
+        raise Failed(f"Error: {why}. Nothing was restarted")
+
+
+def _own_server(machine: Machine) -> tuple[str, SyncClient]:
+    """Return the name of this host's server, and a client for it. Raises ConfigError and Unreadable."""
+    config = load({}, {}, hostname=socket.gethostname(), config_file=str(machine.etc / "volstore.toml"))[0]
+    secret = read_text(machine.etc / "admin-token").strip()
+    connection = Connection(f"https://{config.http_advertise}", secret, cacert=str(machine.ca))
+    return config.name, SyncClient(connection, patience=0)
 
 
 def _renew_files(machine: Machine) -> None:
@@ -100,13 +121,9 @@ def _restart_server(machine: Machine) -> None:
         )
     Systemd(machine).check(Service("volstore", ()))
     try:
-        config = load({}, {}, hostname=socket.gethostname(), config_file=str(machine.etc / "volstore.toml"))[0]
-        secret = read_text(machine.etc / "admin-token").strip()
-        own = SyncClient(Connection(f"https://{config.http_advertise}", secret, cacert=str(machine.ca)), patience=0)
+        name, own = _own_server(machine)
         restart_in_turn(
-            without(own, config.name),
-            config.name,
-            lambda: output_of("systemctl", "restart", "--no-block", "volstore.service"),
+            without(own, name), name, lambda: output_of("systemctl", "restart", "--no-block", "volstore.service")
         )
     except (ConfigError, Unreadable, ClientError) as error:
         raise Failed(f"Error restarting the server: {error}. Mend that, and run `volstore setup restart`") from None
@@ -117,7 +134,6 @@ def restart_in_turn(client: SyncClient, name: str, restart: Callable[[], object]
     """Call `restart` when the other servers have a majority without the server `name`, and none of them restarts. Then
     wait until that server has caught up. Raises Failed and ClientError."""
     health = client.get("/v1/operator/health")
-    refuse_the_first_release(health)
     if len(health["Nodes"]) < 3:
         raise Failed(
             "Error: the server wasn't restarted, because the cluster can't do without it. When a short outage suits "

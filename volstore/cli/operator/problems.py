@@ -14,15 +14,8 @@ Row = dict[str, Any]
 
 
 def causes_in(health: Row) -> list[Row]:
-    """Return the causes that need a person. Older servers give no weights, and the oldest don't group by causes."""
-    causes = health.get("Causes") or [{"Text": text} for text in health["Problems"]]
-    warnings = health.get("Warnings", ())
-    return [cause for cause in causes if cause.get("Weight") != "notice" and cause["Text"] not in warnings]
-
-
-def notices_in(health: Row) -> list[Row]:
-    """An older server has only warnings."""
-    return health.get("Notices") or [{"Text": text} for text in health.get("Warnings", ())]
+    """Return the causes that need a person."""
+    return [cause for cause in health["Causes"] if cause["Weight"] != "notice"]
 
 
 def show_causes(health: Row, causes: Sequence[Row], most: int | None = None) -> None:

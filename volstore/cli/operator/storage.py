@@ -11,14 +11,13 @@ from volstore.cli.volumes import overview
 from volstore.cli_common.output import ago, bytes_text, echo, failing, table
 from volstore.client import HttpError, SyncClient
 
-_NOT_OFFERED = (403, 404, 405)
 _USES = ("Volumes", "Snapshots", "Bin", "Kept")
 _FULL_PERCENT = 95
 """From this share on, health calls a storage full."""
 
 
 def show_storage(client: SyncClient) -> None:
-    """Print nothing for Nomad, an older server, or a token without the right. If the output goes to a program, the
+    """Print nothing for Nomad, or for a token without the right. If the output goes to a program, the
     table goes to stderr, because scripts expect the lines about the servers alone."""
     if not client.of_volstore:
         return
@@ -26,7 +25,7 @@ def show_storage(client: SyncClient) -> None:
         try:
             found = client.get("/v1/volumes/storage", namespace="*")
         except HttpError as error:
-            if error.status not in _NOT_OFFERED:
+            if error.status != 403:
                 raise
             return
     if not found:

@@ -226,14 +226,13 @@ def schedule(
                 client.put(f"{_BACKUPS}/schedule", timing | more | {"Off": off})
             found = client.get(_TARGET)
         else:
-            facts: dict[str, str | None] = {"BackupSchedule": None, "BackupPause": None} if reset else {}
+            facts: dict[str, str | None] = dict.fromkeys(
+                ("BackupSchedule", "BackupPause", "BackupThinning") if reset else ()
+            )
             if counts or exclude:
                 thinning = _thinning(client.get(_path(volume_id)), counts)
                 facts |= {"BackupThinning": thinning} if counts else {}
                 facts |= {"BackupExclude": ", ".join(filter(None, exclude))} if exclude else {}
-            # During an upgrade, the servers refuse even the removal of a fact that some of them don't know.
-            if reset and "BackupThinning" in client.get(_path(volume_id, "facts"))["Facts"]:
-                facts["BackupThinning"] = None
             if off or every or keep:
                 facts["BackupSchedule"] = "off" if off else _own_schedule(client.get(_path(volume_id)), every, keep)
             if facts := facts | ({"BackupPause": pause} if pause is not None else {}):
@@ -246,10 +245,7 @@ def schedule(
 
 
 def _thinning(present: Row, counts: dict[str, int]) -> str:
-    """A count that isn't given keeps its present value. Raises Failed for a server that would ignore the thinning, and
-    so prune the backups that shall stay."""
-    if "Thinning" not in present:
-        raise Failed("Error scheduling backups: the server's volstore is too old for these options: upgrade it")
+    """A count that isn't given keeps its present value."""
     return str(thinning_of_words(present["Thinning"])._replace(**counts))
 
 
@@ -554,8 +550,6 @@ def delete(
     what = f"backup {name}" if which else f'all {"damaged " * damaged}backups of {whose} "{volume_id}"'
     what += "" if which else f" that {f'cluster {cluster}' if cluster else 'this cluster'} has made"
     with failing("deleting backups"):
-        if cluster and "Cluster" not in client.get(_TARGET):  # Such a server would delete its own backups too.
-            raise Failed("Error deleting backups: the server is too old for --cluster")
         if asks(yes):
             confirm(f"Delete {what}{_of_other_cluster(client, volume_id, which)} for good?")
         parameters = {"backup": which, "all": "true" * is_all, "earlier": "true" * earlier, "damaged": "true" * damaged}

@@ -24,7 +24,7 @@ def all_kept(client: SyncClient, volume_id: str = "", **where: str) -> list[Row]
 
 
 def kept_volumes(client: SyncClient, volume_id: str = "", **where: str) -> list[Row]:
-    """As `all_kept`, but the list is empty if the caller may not see them, or if the server is too old to keep any."""
+    """As `all_kept`, but the list is empty if the caller may not see them, or if the server is Nomad."""
     try:
         return all_kept(client, volume_id, **where)
     except HttpError as error:

@@ -62,11 +62,11 @@ def _copy_on(volume: dict[str, Any], host: str) -> Any:
 
 
 def _when_replaced(client: SyncClient, volume_id: str, disk: str, old: dict[str, Any]) -> Any:
-    """Return the volume once the copy `old` has left it. Servers of 0.4.0 show no IDs, and replace a copy at once."""
+    """Return the volume once the copy `old` has left it."""
     end, host = time.monotonic() + _LEAVING_SECONDS, old["NodeName"]
     while True:
         volume = _read(client, volume_id, disk)
-        still = next((one for one in volume["Copies"] if "ID" in old and one.get("ID") == old["ID"]), None)
+        still = next((one for one in volume["Copies"] if one["ID"] == old["ID"]), None)
         if still is None:
             return volume
         if not still["Leaving"]:

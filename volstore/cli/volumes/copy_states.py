@@ -15,8 +15,8 @@ HEADERS = ("Replicated volume", "Copies")
 
 
 def replicated_volumes(client: SyncClient, node_id: str = "") -> list[Row]:
-    """List the replicated volumes that the token may read, or only those with a copy on this node. Nomad and older
-    servers have none. Raises ClientError."""
+    """List the replicated volumes that the token may read, or only those with a copy on this node. Nomad has none.
+    Raises ClientError."""
     try:
         return list(client.get("/v1/volumes/copies", namespace="*", node_id=node_id))
     except HttpError as error:

@@ -161,7 +161,7 @@ def _snapshots_called(client: SyncClient, volume_id: str, name_or_id: str) -> li
     try:
         listed = client.get("/v1/snapshots", volume_id=volume_id)
     except HttpError as error:
-        if error.status not in (403, 404, 405):
+        if error.status != 403:
             raise
         return []
     return [row for row in listed if name_or_id in (row["ID"], row["Name"])]

@@ -36,8 +36,8 @@ def _path(volume_id: str, rest: str = "") -> str:
 
 
 def _if_there(client: SyncClient, path: str, **parameters: str) -> Any:
-    """Read a path. Returns None if there is no such thing, if the caller may not see it, or if the server doesn't know
-    the route."""
+    """Read a path. Returns None if there is no such thing, if the caller may not see it, or if the server is Nomad,
+    which lacks the route."""
     try:
         return client.get(path, **parameters)
     except HttpError as error:

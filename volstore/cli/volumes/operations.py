@@ -134,7 +134,6 @@ def _steps() -> Iterator[Callable[[Operation], None]]:
 
 
 def show_notes(operation: Mapping[str, Any]) -> None:
-    """Servers before 0.6.0 have no notes."""
     for note in operation.get("Notes") or ():
         complain(note)
 

@@ -1,8 +1,7 @@
 """Prints what an owner wants to know about volumes: their size, use, class, holder and last snapshot.
 
-Scripts read the columns of earlier releases, so these columns replace the earlier ones only on a terminal. Nomad and
-older servers give no overviews, and neither does a token that may only list; the output is then the same as for
-scripts.
+Scripts read the columns of earlier releases, so these columns replace the earlier ones only on a terminal. Nomad gives
+no overviews, and a token that may only list gets none; the output is then the same as for scripts.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from volstore.common.text import printable
 Overview = dict[str, Any]
 COLUMNS = ("Size", "Used", "Class", "Holder", "Last Snapshot")
 _NOTHING = "-"
-_NOT_OFFERED = (403, 404, 405)
+_NOT_OFFERED = (403, 404)
 _STEPS = {"staged": "prepared", "publishing": "mounting", "published": "mounted", "unpublishing": "unmounting"}
 
 
@@ -41,12 +40,11 @@ def read_overview(client: SyncClient, volume_id: str, namespace: str) -> dict[st
         return None
     with failing("querying volume"):
         try:
-            found: dict[str, Any] = client.get(f"/v1/volume/csi/{segment(volume_id)}/overview", namespace=namespace)
+            return dict(client.get(f"/v1/volume/csi/{segment(volume_id)}/overview", namespace=namespace))
         except HttpError as error:
             if error.status not in _NOT_OFFERED:
                 raise
             return None
-    return found if "Overview" in found else None
 
 
 def warn_of_pool(overview: dict[str, Any] | None) -> None:

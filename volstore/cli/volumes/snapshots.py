@@ -83,7 +83,7 @@ def _names(snapshot: dict[str, Any]) -> tuple[str, ...]:
 
 
 def volume_of(snapshot: dict[str, Any]) -> str:
-    """The ID of the volume that has the snapshot's disk now. Servers up to 0.3.0 tell only the ID that it had then."""
+    """The ID of the volume that has the snapshot's disk now, or else of the volume that had the disk then."""
     return str(snapshot.get("VolumeID") or snapshot["SourceVolumeID"])
 
 
@@ -301,9 +301,8 @@ def schedule(
         raise click.UsageError("a volume's own parameters can't have a comma; a class's snapshot_parameters can")
     with failing("scheduling snapshots"):
         periods = _changed(client, path, every, keep) if changes else None
-        if words or (
-            as_class and _own_parameters(client, volume_id)
-        ):  # The parameters are set first, because a new schedule takes a snapshot at once.
+        # The parameters are set first, because a new schedule takes a snapshot at once.
+        if words or (as_class and client.get(_facts_path(volume_id))["Facts"].get("SnapshotParameters")):
             client.put(_facts_path(volume_id), {"SnapshotParameters": ",".join(words) or None})
         if periods is not None:
             client.put(path, periods)
@@ -322,17 +321,6 @@ def schedule(
 
 def _facts_path(volume_id: str) -> str:
     return f"/v1/volume/csi/{segment(volume_id)}/facts"
-
-
-def _own_parameters(client: SyncClient, volume_id: str) -> bool:
-    """Tell whether the volume has parameters of its own for snapshots. This is false if the servers are too old to know
-    such parameters."""
-    try:
-        return bool(client.get(_facts_path(volume_id))["Facts"].get("SnapshotParameters"))
-    except HttpError as error:
-        if error.status not in (404, 405):
-            raise
-        return False
 
 
 def _changed(client: SyncClient, path: str, every: float | None, keep: float | None) -> dict[str, object]:

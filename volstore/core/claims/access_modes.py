@@ -108,11 +108,6 @@ def own_modes(state: State, volume: Volume) -> Capability | None:
     return None if is_wider and not is_certain and modes in capabilities else modes
 
 
-def is_used_as_stored(state: State, volume: Volume | None) -> bool:
-    """Whether the volume has modes of its own that the claim command of level 3 would overwrite."""
-    return type(volume) is Volume and own_modes(state, volume) == Capability(volume.access_mode, volume.attachment_mode)
-
-
 def with_own_modes(state: State, volume: Volume) -> Volume:
     """Return the volume in a form of row that stores its own modes apart from the modes in use, so that a claim can't
     overwrite them."""

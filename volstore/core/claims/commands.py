@@ -29,8 +29,8 @@ class ClaimVolume(Command, frozen=True, tag="use-volume-v2"):
     that fits will do. With `share`, a reader that names no access mode prefers the mode for readers on many nodes.
     `resume` takes back the release of a claim that the node agent still holds.
 
-    A volume that has modes of its own is used only in those. `as_stored` says that the proposer saw such a volume. It
-    has no effect here, and only chooses the fall-back.
+    A volume that has modes of its own is used only in those. `as_stored` has no effect, but old logs have that
+    field.
     """
 
     namespace: str

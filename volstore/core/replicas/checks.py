@@ -17,7 +17,6 @@ from volstore.core.replicas.check_rows import Check, DiskChecks
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
-from volstore.core.store import levels
 from volstore.core.volumes.rows import dated
 from volstore.protocol.copy_checks import LONGEST_TEXT, MOST_CHECKS, CheckOrders
 
@@ -26,9 +25,7 @@ MONTH = 30 * DAY
 _LARGEST = 2**62
 
 
-def orders_for(state: State, row: ReplicatedDisk, node_id: str) -> CheckOrders | None:
-    if not state.has(levels.COPY_CHECKS):
-        return None
+def orders_for(state: State, row: ReplicatedDisk, node_id: str) -> CheckOrders:
     own, _ = row.pair.sides(node_id)
     check, checks = state.replicas.check(row, own), state.replicas.checks.get(row.key)
     return CheckOrders(

@@ -95,7 +95,7 @@ def _has_new_process(seen: Sightings, name: str) -> bool:
 
 def _ended(seen: Sightings, name: str) -> _Found:
     first = _status(seen.before, name)
-    if first is None or not first.started:
+    if first is None:
         return _unproven(f"{name} didn't say before the fault when its process had begun")
     if not seen.runs_on(name, seen.healing):
         if _has_new_process(seen, name):
@@ -139,7 +139,7 @@ def _backed_up(seen: Sightings, name: str) -> _Found:
     pairs = [(_status(seen.before, one), _status(seen.after, one)) for one in seen.looks]
     if any(old and new and new.last_backup not in (None, old.last_backup) for old, new in pairs):
         return _proven(f"a server noted the backup at {name}")
-    if all(old and new and old.started for old, new in pairs):
+    if all(old and new for old, new in pairs):
         return _refuted("no server made a backup")
     return _unproven("not every server could say whether it made a backup")
 

@@ -35,8 +35,7 @@ class Peer(msgspec.Struct, frozen=True):
 
 
 class Status(msgspec.Struct, frozen=True):
-    """The parts of /v1/operator/node that show faults. `started` tells one process of a server from the next, and is 0
-    if the server is too old to say it."""
+    """The parts of /v1/operator/node that show faults. `started` tells one process of a server from the next."""
 
     role: str = "follower"
     term: int = 0
@@ -98,7 +97,7 @@ class Sightings:
     def runs_on(self, name: str, now: float) -> bool:
         """Whether the process from before the fault has just answered."""
         first, looks = self.before.get(name), self.looks[name]
-        if first is None or first.status is None or not first.status.started or not looks:
+        if first is None or first.status is None or not looks:
             return False
         last = looks[-1]
         return last.status is not None and last.status.started == first.status.started and now - last.end < _RECENT

@@ -65,7 +65,7 @@ class VolumeMissing(RequestFailed):
     def __init__(self, run: Run, volume: str, why: str, ways_back: Sequence[str]) -> None:
         if ways_back:
             ways = f"its data is {'; '.join(ways_back)}"
-        else:  # The servers may be too old to say, or the backup target may not be set up yet.
+        else:  # The backup target may not be set up yet.
             verbs = "volume restore", "volume backup list"
             restore, backups = (command_for(verb, run.wanted.namespace, volume) for verb in verbs)
             ways = f"to get its data back, try {restore}, or look for a backup with {backups}"

@@ -74,10 +74,6 @@ class ServiceReports:
     async def send_inventory(self, key: Key, run_id: str, inventory: Inventory) -> None:
         """Try once to report what a run has found on this host. Raises RegistryUnavailable."""
         body = {"Namespace": key[0], "VolumeID": key[1], "RunID": run_id, **msgspec.to_builtins(inventory)}
-        if inventory.findings is None:
-            del body["Findings"]  # Servers of 0.5.0 would refuse the field.
-        if inventory.remarks is None:
-            del body["Remarks"]  # So would servers of 0.6.0.
         try:
             await self._registry.done("PUT", f"{self._node}/inventory", body)
         except Refused as error:
@@ -128,7 +124,7 @@ class Witness:
 
     def _sickness(self, key: Key) -> Sickness | None:
         row = self._rows().get(key)
-        return row.service.sickness if row is not None and row.service is not None else None
+        return row.service.sickness if row is not None else None
 
     async def _watch(self, key: Key) -> None:
         clock = asyncio.get_running_loop().time

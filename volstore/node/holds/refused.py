@@ -336,7 +336,7 @@ class RefusalKeeper:
                 except RegistryUnavailable:  # The registration already logs that the servers are away.
                     await retry.pause()
                     continue
-                except Refused as error:  # Servers of version 0.2.0 don't have this route.
+                except Refused as error:
                     if uses:
                         log.warning("refused_uses_not_reported", reason=str(error))
                 retry.succeeded()

@@ -70,7 +70,7 @@ async def find(
         if hold.owner is None or not (is_writer or any(each.container in its_own for each in running)):
             continue
         if not expects_pauses(hold.owner):
-            writers.left_out.append(f"{hold} is of an earlier version, and must be restarted")
+            writers.left_out.append(f"{hold} isn't connected to the node agent")
             return writers
         writers.runs.add(hold.owner.pid)
         if is_writer:

@@ -121,21 +121,21 @@ class Checks:
             self._checks.pop(gone).stop()
         devices, marked = self._host.kernel.devices() if replicas else {}, {}
         for rounds, replica in replicas.items():
-            orders = replica.checks or CheckOrders()
+            orders = replica.checks
             if rounds not in self._checks:
                 self._checks[rounds] = _CopyChecks(self._host, rounds, self._tasks, orders)
             if (note := rounds.note) is None or devices.get(note.minor, drbd.Device()).seen.disk == drbd.DISKLESS:
                 self._checks[rounds].stop()
                 continue
             self._checks[rounds].follow(note.minor, orders)
-            if replica.checks is not None and not replica.orders.pair.blank:  # A blank copy may be made anew.
+            if not replica.orders.pair.blank:  # A blank copy may be made anew.
                 marked[rounds] = note.minor
         try:
             await self._raise_marks(marked)
         except OSError as error:
             self._warn("marks_not_raised", str(error))
         try:
-            await self._report([rounds for rounds, replica in replicas.items() if replica.checks is not None])
+            await self._report(list(replicas))
         except (Refused, RegistryUnavailable) as error:
             self._warn("checks_not_reported", str(error))
 

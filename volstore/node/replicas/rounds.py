@@ -115,7 +115,7 @@ class Rounds:
     def tell(self, told: Replica | RetiredCopy | None) -> None:
         """Take the newest work. The answer to a request may have overtaken it."""
         is_unlisted = told is None
-        if self.told is None and isinstance(told, Replica) and told.checks and told.checks.bad_area:
+        if self.told is None and isinstance(told, Replica) and told.checks.bad_area:
             self.resyncs.disk_failed = self.resyncs.must_read = told.checks.disk_failed
         if (told, is_unlisted) != (self.told, self.is_unlisted) and not _is_older(told, self.told):
             self.told, self.is_unlisted = told, is_unlisted
@@ -234,8 +234,7 @@ class Rounds:
             return False
         if isinstance(told, RetiredCopy):
             return await self._retire(told)
-        if told.checks is not None:
-            self.mark.hear(told.checks.mark)
+        self.mark.hear(told.checks.mark)
         if told.orders.doubted_since:
             if steps.next_step(told.orders, Seen()) is Do.RECALL:
                 await self._recall(told)
@@ -306,12 +305,12 @@ class Rounds:
             self._log.warning("resync_failed", stalled=self.resyncs.stalled, own_disk_failed=self.resyncs.disk_failed)
         self._resync_look = self.resyncs.next_look(now)
         unheard, self._unheard = self._unheard, False
-        barred, holds_back = None if replica.checks is None else self._barred, self.resyncs.holds_back(now)
+        holds_back = self.resyncs.holds_back(now)
         is_damaged = self.backing.fault in (replicas.DISK_FAILED, replicas.DISK_LOST)
         return replace(
             seen,
             went_back=self.mark.went_back,
-            barred=barred,
+            barred=self._barred,
             unheard=unheard,
             holds_back=holds_back,
             left_in_order=self._host.pairs.left_in_order(self.key) and not is_damaged,

@@ -159,7 +159,7 @@ def _start(orders: Orders, seen: Seen, granted: str) -> Step:
     """The log must hear of a detached disk before DRBD attaches it, because DRBD may call an old disk `UpToDate`.
     A copy that stays current asks for something that changes nothing, to get the newest orders and mark."""
     own, _ = orders.pair.sides(orders.node_id)
-    stays_current = orders.trusts_shutdowns and seen.left_in_order and own.state == CURRENT
+    stays_current = seen.left_in_order and own.state == CURRENT
     if not seen.disk_works:
         return Ask(replicas.DETACHED) if _hides_failed_disk(orders) and not stays_current else Do.WAIT
     if seen.went_back:

@@ -103,8 +103,8 @@ class Trimmer:
             await self._trim(name)
 
     def _mounted(self, name: str) -> tuple[replica_notes.Note, str] | None:
-        """Return the note and a mount point of a volume that may be trimmed. Without checksums the other host may have
-        release 0.4.0, which would fill its pool with zeros for each trimmed area."""
+        """Return the note and a mount point of a volume that may be trimmed. Without checksums, a resync would fill
+        the other host's pool with zeros for each trimmed area."""
         note = replica_notes.read(self._notes, name)
         if note is None or note.frozen or note.content == BLOCK or not (note.link and note.link.checksums):
             return None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from functools import partial
 from importlib.metadata import version
 
@@ -12,7 +13,7 @@ from cluster.sealing import Keyring
 from volstore.agent.config import AgentConfig, Server
 from volstore.backup.token_secrets import TokenSecrets
 from volstore.common.text import host_and_port
-from volstore.core.store.levels import LEVEL, META, too_old
+from volstore.core.store.levels import LEVEL, META
 from volstore.http.server.members import MembersClient
 from volstore.http.server.settings import HttpSettings
 from volstore.server.config.keys import BOOTSTRAP_RESET_FILE, reset_text
@@ -21,7 +22,9 @@ from volstore.server.leader.quorum import this_machine
 VERSION = version("volstore")
 
 
-def log_options(config: AgentConfig, cluster_id: str, keys: Keyring) -> Options:
+def log_options(
+    config: AgentConfig, cluster_id: str, keys: Keyring, refuses: Callable[[str, Mapping[str, str]], str | None]
+) -> Options:
     """Return the options of the replicated log. A joining server gets no first members, and waits until the cluster's
     log reaches it."""
     first: tuple[Server, ...] = () if config.join else config.servers
@@ -36,7 +39,7 @@ def log_options(config: AgentConfig, cluster_id: str, keys: Keyring) -> Options:
         snapshot_entries=config.snapshot_threshold,
         trailing_entries=config.snapshot_trailing_entries,
         keys=keys,
-        refuses=too_old,
+        refuses=refuses,
     )
 
 

@@ -18,7 +18,6 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from volstore.core.failover.rules import knows_fencing
 from volstore.core.nodes.rows import Node
 from volstore.core.state import State
 
@@ -92,7 +91,7 @@ class HeartbeatSettings(Struct, frozen=True):
     def timing(self, state: State | None, node_id: str, node_count: int, longest: float = 0.0) -> Timing:
         """Return a node's time limits. `longest` is the longest TTL that an earlier leader may have given the node.
 
-        A host with a fence device gets short limits, unless its node agent is too old to find a new leader quickly.
+        A host with a fence device gets short limits.
         """
         ttl, patience = self.ttl(node_id, node_count), longest + self.grace
         if state is None or state.attachments.host(node_id) is None:
@@ -103,8 +102,6 @@ class HeartbeatSettings(Struct, frozen=True):
                 grace = COPIES_GRACE * self.grace
                 return Timing(ttl, grace, max(ttl + grace, FINDING_A_LEADER))
             return Timing(ttl, self.grace, max(patience, FINDING_A_LEADER))
-        if not knows_fencing(state, node_id):
-            return Timing(ttl, self.grace, max(FAILOVER_PATIENCE, patience))
         ttl = max(FENCED_TTL * self.min_ttl, len(state.failover.devices) / self.most_per_second)
         grace = FENCED_GRACE * self.grace
         return Timing(ttl, grace, ttl + grace + FINDING_A_LEADER)

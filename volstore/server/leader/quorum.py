@@ -31,8 +31,7 @@ def this_machine() -> dict[str, str]:
 
 
 def machine_of(name: str, meta: Mapping[str, str]) -> frozenset[str]:
-    """Return the *marks* by which a member's machine is recognised: the member's name, its host name and its boot ID. A
-    member of version 0.2.0 tells only its name."""
+    """Return the *marks* by which a member's machine is recognised: its name, its host name and its boot ID."""
     return frozenset(filter(None, (name, meta.get("hostname"), meta.get("boot"))))
 
 

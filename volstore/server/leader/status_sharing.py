@@ -38,7 +38,7 @@ class StatusBoard(SharedBoard[str, ServerStatus]):
             self.tell(own.name, own, time.monotonic())
 
     def reports(self, own: ServerStatus, now: float) -> list[Report]:
-        """A member that is connected but has shared no status gets no report, because it may run an older release."""
+        """A member that is connected but has shared no status gets no report, because it may have just started."""
         found = []
         for peer in own.peers:
             name = peer.server.name

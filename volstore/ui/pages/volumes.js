@@ -73,9 +73,7 @@ async function load({ query }, signal) {
     learnOffered(signal),
   ])
   const counts = (untroubled ?? found).Counts
-  // A server of release 0.2.0 sends no overview, and would count all volumes as stuck.
-  const counting =
-    !filters.search && counts.All <= MOST_COUNTED && (untroubled ?? found).Volumes[0]?.Overview !== undefined
+  const counting = !filters.search && counts.All > 0 && counts.All <= MOST_COUNTED
   /** @param {Record<string, string>} filter */
   const count = async (filter) => (counting ? (await attempt(find(filter))).value?.Total : undefined)
   const searched = namespace === '*' ? offered.namespaces : [namespace]
@@ -87,10 +85,7 @@ async function load({ query }, signal) {
     lifecycleDenialInAll(searched),
     writeDenialInAll(searched),
   ])
-  // A server of release 0.4.0 ignores the filter `safety`, and so finds all volumes.
-  const isIgnored = lacking === counts.All && (await attempt(get('volumes/safety', { namespace }, signal))).error
-  const troubles = isIgnored ? { stuck, full } : { stuck, full, lacking, unsaved }
-  return { ...offered, found, counts, troubles, denied, readOnly }
+  return { ...offered, found, counts, troubles: { stuck, full, lacking, unsaved }, denied, readOnly }
 }
 
 /** @param {AbortSignal} signal */
@@ -159,9 +154,6 @@ const COLUMNS = [
   { name: 'Created', hidden: true, sort: 'created', right: true, cell: (volume) => ago(volume.CreateTime), wide: 1 },
 ]
 
-/** Bookmarks of release 0.2.0 choose two columns by other names. @param {string} [chosen] */
-const renamed = (chosen = '') => chosen.replace('Capacity', 'Size').replace('Held on', 'Holder')
-
 /** @param {FoundVolume} volume */
 function sizeOf(volume) {
   const size = volume.Overview?.Size || volume.Capacity
@@ -180,7 +172,7 @@ function stateCell(volume) {
   ]
 }
 
-/** A server of release 0.2.0 sends only the nodes, without containers and services. @param {FoundVolume} volume */
+/** @param {FoundVolume} volume */
 function holder({ HeldOn: nodes, Overview: overview }) {
   if (!nodes) return h('span', { class: 'none' }, 'not shown')
   const words = overview?.Holder ?? nodes.map((node) => node.Name || short(node.ID)).join(', ')
@@ -229,7 +221,7 @@ const keyOf = (volume) => `${volume.Namespace}/${volume.ID} ${volume.ExternalID}
 
 /** @param {Data} data @param {Address} at */
 function draw({ found, counts, troubles, namespaces, plugins, classes, denied, readOnly }, at) {
-  const query = /** @type {Address['query']} */ ({ ...at.query, columns: renamed(at.query.columns) })
+  const { query } = at
   const page = Number(query.page ?? '1')
   const narrowed = Object.keys(query).some((name) => ![...ARRANGING, 'state', 'trouble', 'safety'].includes(name))
   const filters = ['class', 'namespace', 'plugin_id', 'access_mode'].filter((name) => query[name]).length

@@ -43,15 +43,11 @@ export function problemList(all) {
 }
 
 /**
- * The problems of health, each cause with its effects, and then its notices. An older server, in the middle of an
- * upgrade, has no notices, names no causes, or has only the texts.
+ * The problems of health, each cause with its effects, and then its notices.
  * @param {import('../answers.js').ClusterHealthView} health @returns {Cause[]}
  */
-export function byCause({ Causes: causes, Details: details, Problems: texts, Notices: notices = [] }) {
-  const all =
-    causes?.map((cause) => ({ ...cause, effects: cause.Effects.flatMap((position) => details[position] ?? []) })) ??
-    details ??
-    texts.map((text) => ({ Text: text }))
+export function byCause({ Causes: causes, Details: details, Notices: notices }) {
+  const all = causes.map((cause) => ({ ...cause, effects: cause.Effects.flatMap((at) => details[at] ?? []) }))
   return [...all.filter((cause) => !isNotice(cause)), ...notices]
 }
 

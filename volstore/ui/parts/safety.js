@@ -19,8 +19,8 @@ const share = (good, all, address) =>
 export const isSafe = (counts) =>
   counts.CanFailOver === counts.Services && counts.TwoCopies === counts.Replicated && counts.BackedUp === counts.Volumes
 
-/** Where services are after a failover. A server before 0.6.0 doesn't say. @param {Counts} counts */
-export const failedOver = ({ FailedOver: all = [] }) =>
+/** Where services are after a failover. @param {Counts} counts */
+export const failedOver = ({ FailedOver: all }) =>
   all.length > 0 &&
   h(
     'div',
