@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from tests.core.replicas.checking import found, runs_after, told
+from tests.core.replicas.checking import found, runs_after
 from tests.core.replicas.cluster import (
     DISK,
     KEY,

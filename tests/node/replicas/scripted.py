@@ -25,7 +25,7 @@ STOPPED = Seen()
 STANDBY = Seen(drbd.CONNECTED, disk=UP_TO_DATE, peer_disk=UP_TO_DATE)
 LONE = Seen(drbd.STANDALONE, disk=UP_TO_DATE)
 SEEKING = Seen(drbd.CONNECTING, disk=UP_TO_DATE)
-PRIMARY = replace(STANDBY, primary=True)
+PRIMARY = replace(STANDBY, primary=True, barred=True)
 FROZEN = replace(SEEKING, primary=True, frozen=True, handler=drbd.FENCE_PEER)
 SOURCE = Seen(drbd.BEFORE_SOURCE, disk=UP_TO_DATE, peer_disk=drbd.CONSISTENT, handler=drbd.BEFORE_RESYNC)
 TARGET = Seen(drbd.TARGET, disk=drbd.INCONSISTENT, peer_disk=UP_TO_DATE)
@@ -60,7 +60,9 @@ class ScriptedHost:
         )  # fmt: skip
         self.rounds = Rounds(host, KEY, "own", lambda: None)
         self.rounds.tell(replica(told))
-        self.rounds._barred = seen.connection == drbd.CONNECTED  # A node agent bars a connection as soon as it sees one.
+        self.rounds._barred = (
+            seen.connection == drbd.CONNECTED
+        )  # A node agent bars a connection as soon as it sees one.
 
     async def round(self):
         """Run one round and the plugin's call that it begins, and return their deeds."""

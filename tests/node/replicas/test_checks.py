@@ -138,7 +138,7 @@ async def test_what_was_read_before_the_disk_failed_proves_nothing(host, monkeyp
     await host.ticks(CheckOrders())
     host.seen, host.after = STOPPED, {"attach": LONE}
     if is_attached_again:
-        print([await host.round() for _ in range(6)]); assert 0
+        assert [await host.round() for _ in range(4)][-1][-1] == "attach"
     await host.ticks(CheckOrders())
     reads[0].set()
     await host.ticks(CheckOrders())

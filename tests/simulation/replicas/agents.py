@@ -185,7 +185,7 @@ class Computer:
     # The kernel and the plugin
 
     def devices(self):
-        seen = replace(self.host.look(), handler="", users=False, disk_works=True, went_back=False, barred=None)
+        seen = replace(self.host.look(), handler="", users=False, disk_works=True, went_back=False, barred=False)
         seen = replace(seen, has_full_bitmap=False)
         return {} if seen.connection == DOWN else {MINOR: Device(seen)}
 

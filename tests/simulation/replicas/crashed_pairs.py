@@ -19,19 +19,6 @@ LOG_LOSS = "alone has stored the newest pair when the log loses its end"
 
 
 class ModelWithShutdowns(ModelWithPanics):
-    """The hosts in `of_old_release` follow neither rule 17 nor rule 18."""
-
-    def __init__(self, *, slow_rounds=False, of_old_release=()):
-        super().__init__(slow_rounds=slow_rounds)
-        decide = self._decide
-
-        def decide_by_release(orders, host, granted):
-            if NODES.index(orders.node_id) in of_old_release:
-                host = replace(host, left_in_order=False, has_full_bitmap=False)
-            return decide(orders, host, granted)
-
-        self._decide, self._of_old_release = decide_by_release, of_old_release
-
     def faults(self, world):
         yield from super().faults(world)
         for me, host in enumerate(world.hosts):
@@ -41,7 +28,7 @@ class ModelWithShutdowns(ModelWithPanics):
             yield FAULT, 0, BLACKOUT, self._black_out, ()
 
     def is_well(self, world):
-        owes_resync = any(host.has_full_bitmap for host in world.hosts) and not self._of_old_release
+        owes_resync = any(host.has_full_bitmap for host in world.hosts)
         return super().is_well(world) and not owes_resync
 
     def note_at_attach(self, host):

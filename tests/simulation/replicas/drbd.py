@@ -73,7 +73,7 @@ class Host(Struct, frozen=True, cache_hash=True):
     """The flag NEW_CUR_UUID: a thaw without the peer makes a new UUID."""
     follows_peer: bool = False
     """A diskless primary last exposed the data of the peer's current UUID (`ed_uuid`)."""
-    barred: bool | None = None
+    barred: bool = False
     holds_back: bool = False
     unheard: bool = False
     is_sick: bool = False
@@ -229,7 +229,7 @@ def _check_only_disk(host, peer, *, is_source=False):
 
 
 def _alone(host):
-    return replace(host, connection=STANDALONE, barred=host.barred and False)
+    return replace(host, connection=STANDALONE, barred=False)
 
 
 def meet(first, second, hears=(True, True), first_wins_tie=True):
@@ -345,7 +345,7 @@ def down(host, peer, linked):
     host = _without_disk(host)
     names = "broken", "whole", "uuids", "crashed", "stored", "holds_back", "holes", "has_full_bitmap", "left_in_order"
     lasting = {name: getattr(host, name) for name in names}
-    return Host(barred=host.barred and False, went_back=host.went_back and KNOWN, **lasting), peer, False
+    return Host(went_back=host.went_back and KNOWN, **lasting), peer, False
 
 
 # The other commands of `drbdadm`, and the handlers' answers.

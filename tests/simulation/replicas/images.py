@@ -15,7 +15,7 @@ from volstore.node.replicas.drbd import CONNECTED, CONSISTENT, OUTDATED, UNKNOWN
 from volstore.protocol.replicas import BEHIND, PARTED, RESYNC
 
 BACK, RESTS, UNHEARD = "goes back", "holds its resyncs back", "gives up on the servers"
-_OLD = Host(whole=False, went_back=KNOWN, barred=False)
+_OLD = Host(whole=False, went_back=KNOWN)
 _RUNNING = replace(_OLD, connection=CONNECTED, disk=UP_TO_DATE, peer_disk=UP_TO_DATE)
 _IMAGES = {
     "the disks of a standby": replace(_OLD, stored=(CONSISTENT, UNKNOWN)),
@@ -28,19 +28,6 @@ _IMAGES = {
 
 
 class ModelWithImages(Model):
-    """The hosts in `of_old_release` never bar their connections."""
-
-    def __init__(self, *, slow_rounds=False, of_old_release=()):
-        super().__init__(slow_rounds=slow_rounds)
-        self._of_old_release = of_old_release
-
-    def first(self):
-        world = super().first()
-        hosts = (
-            host if me in self._of_old_release else replace(host, barred=False) for me, host in enumerate(world.hosts)
-        )
-        return replace(world, hosts=tuple(hosts))
-
     def may_go_back(self, world, me):
         """If the other copy is behind, or a request on its way makes it so, a person must choose."""
         peer, agent = world.hosts[1 - me], world.agents[me]

@@ -52,25 +52,9 @@ def test_rule_17_a_copy_that_has_stayed_current_must_not_meet_a_frozen_owner(mon
         search(ModelWithShutdowns(), [SHUTDOWN, ""], healing=False)
 
 
-def test_rule_17_needs_the_new_release_only_on_the_host_that_shuts_down():
-    assert SHUTS_DOWN in search(ModelWithShutdowns(of_old_release=[0]), [PANIC, SHUTDOWN]).events
-    with pytest.raises(Counterexample, match=LOST):
-        search(ModelWithShutdowns(of_old_release=[1]), [PANIC, SHUTDOWN])
-
-
-@pytest.mark.parametrize("old", nightly([0, 1]))
-def test_hosts_of_two_releases_shut_down_and_crash_beside_each_other(old):
-    for first in (SHUTDOWN, f"a {SHUTS_DOWN}", BOTH):
-        assert first[2:] in search(ModelWithShutdowns(of_old_release=[old]), [first, ""]).events
-
-
 @pytest.mark.parametrize("faults", [(BOTH,), (BOTH, "a loses the link"), *nightly([("", "")])])
 def test_the_promises_hold_if_an_unused_pair_crashes_at_the_end_of_a_resync(faults):
     assert f"does: {Do.RESYNC_ALL.value}" in search(ModelOfUnusedPair(), faults).events
-
-
-def test_rule_18_needs_the_new_release_only_on_the_source():
-    assert BLACKOUT in search(ModelOfUnusedPair(of_old_release=[1]), [BOTH]).events
 
 
 def test_rule_18_copies_that_meet_as_equals_keep_their_holes(monkeypatch):

@@ -9,6 +9,7 @@ from tests.simulation.replicas.images import BACK, ModelWithFreshImages, ModelWi
 from tests.simulation.replicas.search import STUCK, Counterexample, search
 from volstore.core.replicas import requests
 from volstore.node.replicas import steps
+from volstore.node.replicas.drbd import CONNECTED
 from volstore.node.replicas.steps import Do
 from volstore.protocol.replicas import WENT_BACK
 
@@ -18,17 +19,16 @@ def test_the_promises_hold():
     assert {f"does: {step.value}" for step in (Do.BAR, Do.FORGET, Do.REFUSE)} | {images.RESTS, images.UNHEARD} <= events
 
 
-def test_a_holder_that_goes_back_is_noticed_beside_a_standby_of_the_last_release():
-    assert f"is answered: {WENT_BACK}" in search(ModelWithImages(of_old_release=[1]), [f"a {BACK}"]).events
-
-
 @pytest.mark.nightly
-@pytest.mark.parametrize(
-    ("hidden", "image"), [({"went_back": False}, "the disks of a holder"), ({"barred": None}, "its own memory")]
-)
-def test_without_the_mark_or_the_bar_an_old_holder_spoils_the_other_copy(monkeypatch, hidden, image):
+@pytest.mark.parametrize(("lacks", "image"), [("mark", "the disks of a holder"), ("bar", "its own memory")])
+def test_without_the_mark_or_the_bar_an_old_holder_spoils_the_other_copy(monkeypatch, lacks, image):
     real = steps.next_step
-    monkeypatch.setattr(steps, "next_step", lambda orders, seen, grant: real(orders, replace(seen, **hidden), grant))
+
+    def misled(orders, seen, grant):
+        hidden = {"went_back": False} if lacks == "mark" else {"barred": seen.connection == CONNECTED}
+        return real(orders, replace(seen, **hidden), grant)
+
+    monkeypatch.setattr(steps, "next_step", misled)
     with pytest.raises(Counterexample, match=LOST):
         search(ModelWithImages(), [f"a {BACK} to {image}"], healing=False)
 

@@ -28,7 +28,7 @@ def test_every_order_of_events_keeps_the_promises_and_none_leads_to_a_split_brai
     unused = {step for step in Do if f"does: {step.value}" not in result.events}
     # The search begins with a formatted volume, so it has no first sync and nothing to format.
     # test_images.py has the steps for a disk that went back in time, and test_crashed_pairs.py has the whole resync.
-    elsewhere = {Do.BAR, Do.FORGET, Do.RESYNC_ALL}
+    elsewhere = {Do.FORGET, Do.RESYNC_ALL}
     assert unused == {Do.WAIT, Do.PROMOTE_BY_FORCE, Do.REFUSE, Do.NEED_RESET, Do.SKIP_FIRST_SYNC, *elsewhere}
     requests = RULES.keys() - {FORMATTED, WENT_BACK}
     assert {f"is answered: {request}" for request in requests} <= result.events

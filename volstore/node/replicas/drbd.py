@@ -58,8 +58,8 @@ class Seen(Struct, frozen=True):
     """Whether the kernel itself uses the mount, as for an NFS export."""
     went_back: bool = False
     """Whether the copy's mark is lower than a mark that it has reported."""
-    barred: bool | None = None
-    """Whether DRBD has a secret with which it can't connect again. It is None while the servers keep no marks."""
+    barred: bool = False
+    """Whether DRBD has a secret with which it can't connect again."""
     unheard: bool = False
     """Whether the servers have been silent for long, and the last request has failed too."""
     holds_back: bool = False

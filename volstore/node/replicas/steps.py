@@ -127,7 +127,7 @@ def _as_primary(orders: Orders, seen: Seen, granted: str) -> Step:
         return Do.AGREE if seen.handler else Do.RESUME  # Somebody may have killed the handler.
     if seen.disk == DISKLESS and _hides_failed_disk(orders):
         return Ask(replicas.DETACHED)
-    if seen.connection == drbd.CONNECTED and seen.barred is False:
+    if seen.connection == drbd.CONNECTED and not seen.barred:
         return Do.BAR
     if (step := _keep_in_touch(orders, seen)) is not None:
         return step
