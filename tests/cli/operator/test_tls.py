@@ -174,7 +174,7 @@ def test_a_certificate_is_taken_back_by_its_file_or_number(cli: Cli) -> None:
     made(cli, "ca", "create")
     made(cli, "cert", "create", "--cli")
     revoked = cli("tls", "revoke", "cli-cli.pem", "0a0b")
-    assert revoked.stdout == "crl.pem  revoked: 2. Copy it to every server, and reload them (SIGHUP)\n"
+    assert revoked.stdout == "crl.pem  revoked: 2. Copy it to every server, and run `systemctl reload volstore` there\n"
     refused = cli("tls", "revoke", "cli-cli-key.pem")
     assert (refused.code, refused.stdout) == (1, "")
     assert "cli-cli-key.pem holds no certificate in PEM" in refused.stderr

@@ -43,7 +43,7 @@ def create(file: Path) -> None:
 def rotate(file: Path) -> None:
     """Put a new key first in FILE, and keep the others.
 
-    Reload the server (SIGHUP): it encrypts its copy of the registry again with the new key. Backups of earlier
+    Reload the server: it encrypts its copy of the registry again with the new key. Backups of earlier
     moments need the old key until `log_retention` has passed; then remove it from FILE. Remove an old key for backups
     when you no longer need any backup for which `volstore operator backup inspect` shows it.
     """
@@ -53,7 +53,7 @@ def rotate(file: Path) -> None:
         name = encryption_keys.rotate_keys(file)
     except encryption_keys.KeysError as error:
         raise Failed(str(error)) from None
-    echo(f"{file}  key {name} encrypts once the server is reloaded (SIGHUP); the old ones still decrypt")
+    echo(f"{file}  key {name} encrypts after `systemctl reload volstore`; the old ones still decrypt")
     complain("Keep a copy of the changed file safe, because an earlier copy lacks the new key")
 
 

@@ -37,7 +37,7 @@ def create_ca(folder: Path, days: int) -> None:
     """Write ca.pem and ca-key.pem. Existing files are not overwritten.
 
     To replace an authority, create a new one in another directory, append its ca.pem to the ca.pem of every server,
-    reload the servers (SIGHUP), replace their certificates, and then remove the old authority from ca.pem.
+    reload the servers, replace their certificates, and then remove the old authority from ca.pem.
     """
     from volstore.tls import certificates
 
@@ -138,7 +138,7 @@ def create_cert(
 def revoke(certificates: tuple[str, ...], authority: Path | None, ca_key: Path | None, folder: Path) -> None:
     """Revoke certificates: add them to the list in DIR/crl.pem. CERTIFICATE is a file, or a serial number (hex).
 
-    Copy crl.pem to every server, set tls_crl_file to it, and reload the servers (SIGHUP). From then on they refuse
+    Copy crl.pem to every server, set tls_crl_file to it, and reload the servers. From then on they refuse
     these certificates on every port, and cut off connections that use one.
     """
     from volstore.tls import revocation
@@ -151,7 +151,7 @@ def revoke(certificates: tuple[str, ...], authority: Path | None, ca_key: Path |
         )
     except CertificateError as error:
         raise Failed(str(error)) from None
-    echo(f"{path}  revoked: {len(serials)}. Copy it to every server, and reload them (SIGHUP)")
+    echo(f"{path}  revoked: {len(serials)}. Copy it to every server, and run `systemctl reload volstore` there")
 
 
 def _make(folder: Path) -> None:
