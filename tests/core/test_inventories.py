@@ -149,14 +149,6 @@ def test_the_troubles_of_containers_are_named():
     assert "couldn't mount volume w" in found["standby-differs"]
 
 
-def test_a_container_that_names_the_volume_is_a_notice_until_it_binds_the_path():
-    machine = with_inventories()
-    finds(machine, "a", named_volume="v")
-    assert "on node a that mounts v by its name" in health(machine)["mounted-by-name"]
-    finds(machine, "a")
-    assert "mounted-by-name" not in health(machine)
-
-
 @pytest.mark.parametrize("found", [{"used": {"a": "x" * 251}}, {"left_behind": ("x",) * 17}, {"doubt": "x" * 251}])
 def test_an_inventory_is_bounded(found):
     assert with_inventories().do(ReportInventory(*KEY, "a", "run", Inventory(**found))).status == 400

@@ -14,7 +14,7 @@ from volstore.core.failover.commands import PauseFailover, SetFailover
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.safety import has_recent_backup, has_two_copies, why_no_failover
 from volstore.core.standbys.commands import JoinQueue
-from volstore.core.volume_backups.commands import DeleteBackups, ScheduleBackups
+from volstore.core.volume_backups.commands import DeleteBackups, TuneBackups
 from volstore.core.volume_backups.settings import DAY
 
 
@@ -54,7 +54,7 @@ def test_a_backup_is_recent_until_it_is_old_or_deleted(has_schedule):
     fleet = SavingFleet()
     fleet.create()
     fleet.set_up()
-    fleet.done(ScheduleBackups("default", off=not has_schedule))
+    fleet.done(TuneBackups("default", off=not has_schedule))
     volume = fleet.state.volume(*KEY)
     assert not has_recent_backup(fleet.state, volume, fleet.state.stamp)
     fleet.save("data")

@@ -8,8 +8,6 @@ import pytest
 from tests.csi.world import needs_root
 from tests.invitations import with_tokens
 from tests.process.sites import a_site
-from volstore.cli import main
-from volstore.setup.node import NodeSetup
 
 pytestmark = [pytest.mark.xdist_group("setup-storage"), needs_root]
 
@@ -35,25 +33,6 @@ def test_bad_storage_is_refused_before_anything_is_written(site):
         assert (code != 0, error in said) == (True, True), said
     assert not (site.folder / "bad").exists()
     assert [path.name for path in (site.folder / "used").iterdir()] == ["photos"]
-
-
-@pytest.mark.parametrize(
-    ("option", "printed", "added", "other"),
-    [
-        ("--nfs", "nas:/x", "nfs=nas:/x/", "nas:/y"),
-        ("--shared-dir", "/srv/x", "shared=/srv/x/", "/srv/y"),
-        ("--plugin", "ebs=/run/x.sock", "ebs=unix:///run/x.sock", "ebs=/run/y.sock"),
-    ],
-)
-def test_a_script_may_add_the_storage_that_the_line_of_node_replace_has_already(
-    option, printed, added, other, tmp_path, monkeypatch
-):
-    """In 0.6.0 that line had no storage, and told its reader to add the lost host's options."""
-    plans = []
-    monkeypatch.setattr(NodeSetup, "plan", lambda setup: plans.append([*setup._plugins, *setup._storages]))
-    line = ["setup", "node", "--dry-run", "--dir", str(tmp_path), option, printed, option]
-    assert [main([*line, value]) for value in (printed, added, other)] == [0, 0, 2]
-    assert list(map(len, plans)) == [1, 1]
 
 
 def test_nodes_share_one_folder_and_the_join_token_makes_its_class(site):

@@ -73,17 +73,9 @@ def test_a_removal_that_would_be_refused_changes_nothing():
         assert (code, "only a management token" in said, "Nothing was changed" in said) == (1, True, True), said
         assert site.run("server", "remove", "--token", secret, "s1")[0] == 1
 
-        get, put = SyncClient.get, SyncClient.put
-
-        def of_version_0_2(self, path, **parameters):
-            found = get(self, path, **parameters)
-            for server in found["Nodes"] if path == "/v1/operator/health" else ():
-                server["Node"]["version"] = "0.2.0"
-            return found
-
-        with mock.patch.object(SyncClient, "get", of_version_0_2):
-            assert "server s1 has version 0.2.0" in site.run("node", "remove", "n1")[1]
         assert client.get(NODE)["SchedulingEligibility"] == "eligible"
+
+        put = SyncClient.put
 
         def failing_removal(self, path, *more, **parameters):
             if path.endswith("/remove"):

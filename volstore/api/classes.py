@@ -126,8 +126,8 @@ def class_view(stored: class_rows.VolumeClass) -> ClassView:
 def _command(
     secrets: dict[str, str] | None = None, failover: str = "", backup_pause: str = "", **members: Any
 ) -> AnyPut:
-    """Make the command that stores a class. It is the oldest command that can, so that it also works in a cluster with
-    an older member."""
+    """Make the command that stores a class. Each form of a class's row has a command, and this chooses the smallest
+    form that can hold the class."""
     row = class_rows.GuardedClass(secrets=secrets or {}, failover=failover or class_rows.MANUAL, **members)
     if backup_pause:
         return PutPausingClass(class_rows.PausingClass(**asdict(row), backup_pause=backup_pause), secrets is None)

@@ -233,8 +233,7 @@ class Inventory(Message, frozen=True, kw_only=True):
     - `volumes` names the volumes that the containers get from Docker's driver, and that the run doesn't mount itself.
     - `doubt` says why this host probably couldn't serve, or is empty. Unlike an obstacle, a doubt costs no turn.
     - `crashing` says which container keeps crashing, has ended or is unhealthy, or is empty.
-    - `named_volume` is a volume of the service that its `docker run` or `podman run` mounts by name, or is empty. Only
-      a run of 0.5.0 reports it.
+    - `named_volume` is always empty. Servers of 0.7 send it, and old logs have it.
     - `state` is the state of the service that the run has last heard, and obeys.
     """
 

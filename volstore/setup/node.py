@@ -235,10 +235,8 @@ def check_root() -> None:
 
 
 def _sockets(plugins: Sequence[str]) -> dict[str, str]:
-    """A plugin may be given twice, because scripts for 0.6.0 add theirs to the line of `volstore node replace`."""
-    each_once = list(dict.fromkeys(text.replace("=unix://", "=", 1) for text in plugins))
     try:
-        return {id: plugin.socket for id, plugin in load({"plugins": each_once}, {}, None).plugins.items()}
+        return {id: plugin.socket for id, plugin in load({"plugins": list(plugins)}, {}, None).plugins.items()}
     except ConfigError as error:
         raise click.UsageError(f"--plugin: {error}") from None
 

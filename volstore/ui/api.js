@@ -114,7 +114,7 @@ export async function ask(path, { method = 'GET', query = {}, body, signal } = {
   }
   contact.last = Date.now()
   contact.lostSince = 0
-  if (reads && !stale && response.headers.get('X-Volstore-Reason') ?? '' === 'no-leader') {
+  if (reads && !stale && response.headers.get('X-Volstore-Reason') === 'no-leader') {
     contact.led = false
     return ask(path, { query, signal })
   }

@@ -1,4 +1,4 @@
-"""The preview and the restore through the API, also while a server of release 0.3.0 is a member."""
+"""The preview and the restore through the API."""
 
 import pytest
 

@@ -10,7 +10,6 @@ from tests.http.conftest import SETTINGS
 from tests.http.conftest import serve as serve_api
 from tests.http.guarded import MANAGEMENT
 from volstore.api.operator.endpoints import operator_routes
-from volstore.cli.nodes import removal
 from volstore.cli.volumes import overview
 
 
@@ -46,7 +45,6 @@ async def serve(registries, monkeypatch):
     registry, url = await registries()
     monkeypatch.setenv("VOLSTORE_ADDR", url)
     monkeypatch.setattr(overview, "on_terminal", lambda: True)
-    monkeypatch.setattr(removal, "_FIRST_VERSION", [0, 1])  # This server calls itself 0.1.0.
 
     def share(machine):
         registry.fsm.restore(list(machine.fsm.capture().chunks()))

@@ -100,6 +100,7 @@ from volstore.core.legacy.commands import (
     RestoreBackupV1,
     RestoreBackupV2,
     RestoreForeignBackup,
+    TuneBackupsV1,
     UpdateDrainV1,
 )
 from volstore.core.lifecycle.actions.first_use import CreateAtFirstUse
@@ -242,7 +243,7 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (ExpandVolume("default", "v", 1), {"write"}),
     (BeginJob("scrub", "default", "v"), {"write"}),
     (backups.SetUpBackups("default", address="/backups"), set()),
-    (backups.ScheduleBackups("default"), set()),
+    (TuneBackupsV1("default"), set()),
     (backups.RemoveBackupTarget("default"), set()),
     (backups.RunBackups(), set()),
     (backups.YieldBackup("default", "v"), set()),

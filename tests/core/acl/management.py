@@ -36,6 +36,7 @@ from volstore.core.legacy.commands import (
     RestoreBackupV1,
     RestoreBackupV2,
     RestoreForeignBackup,
+    TuneBackupsV1,
 )
 from volstore.core.lifecycle.commands import AskPlugins
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
@@ -51,7 +52,6 @@ from volstore.core.volume_backups.commands import (
     ReadBackups,
     RemoveBackupTarget,
     RunBackups,
-    ScheduleBackups,
     SetUpBackups,
     SetUpBackupsWithMode,
     TuneBackups,
@@ -109,7 +109,7 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         RunSchedules,
         RunBackups,
         SetUpBackups,
-        ScheduleBackups,
+        TuneBackupsV1,
         TuneBackups,
         SetUpBackupsWithMode,
         ReadBackups,

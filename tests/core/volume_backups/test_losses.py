@@ -7,7 +7,7 @@ from volstore.core.volume_backups.commands import (
     CheckBackups,
     DeleteBackups,
     RemoveBackupTarget,
-    ScheduleBackups,
+    TuneBackups,
 )
 
 CHECK, HOUR = CheckBackups("default", "v"), 3600 * 10**9
@@ -59,7 +59,7 @@ def test_a_loss_during_the_time_with_another_target_is_reported(fleet):
 
 def test_the_host_of_an_append_only_target_may_prune_what_has_expired(fleet):
     fleet.place.append_only = True
-    fleet.done(ScheduleBackups("default", every=HOUR, keep=HOUR))
+    fleet.done(TuneBackups("default", every=HOUR, keep=HOUR))
     folder = saved(fleet, 1)
     fleet.live(5 * 3600)
     del folder.backups[fleet.listed()[0].id]

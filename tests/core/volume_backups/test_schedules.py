@@ -19,7 +19,7 @@ from volstore.core.volume_backups.commands import (
     CheckBackups,
     DeleteBackups,
     RunBackups,
-    ScheduleBackups,
+    TuneBackups,
     YieldBackup,
 )
 from volstore.core.volumes.rows import Capability, Volume
@@ -32,7 +32,7 @@ MINUTE, DAY = 60 * SECOND, 86400 * SECOND
 @pytest.fixture
 def often(fleet):
     """Its volumes are saved every minute, and their backups kept for five."""
-    fleet.done(ScheduleBackups("default", MINUTE, 5 * MINUTE))
+    fleet.done(TuneBackups("default", MINUTE, 5 * MINUTE))
     return fleet
 
 
@@ -75,7 +75,7 @@ def test_while_backups_fail_none_is_pruned_and_health_says_so(often):
     assert often.problems() == ["backup-fails"]
     often.live(1200)
     assert (often.listed(), often.problems()) == (before, ["backup-old"])
-    often.done(ScheduleBackups("default", 2 * MINUTE))
+    often.done(TuneBackups("default", 2 * MINUTE))
     assert often.problems() == ["backup-old"]
     often.place.is_away = False
     often.save("data")
@@ -84,7 +84,7 @@ def test_while_backups_fail_none_is_pruned_and_health_says_so(often):
 
 @pytest.mark.parametrize("has_schedule", [True, False])
 def test_a_failed_backup_that_a_user_asked_for_is_reported_and_not_repeated(fleet, has_schedule):
-    fleet.done(ScheduleBackups("default", off=not has_schedule))
+    fleet.done(TuneBackups("default", off=not has_schedule))
     fleet.done(CancelVolumeOperation(id := fleet.begun(BackUpVolume("default", "v"))))
     fleet.fail(id, "ABORTED")
     assert (fleet.operation(id).state, fleet.problems()) == ("cancelled", [])
@@ -97,7 +97,7 @@ def test_a_failed_backup_that_a_user_asked_for_is_reported_and_not_repeated(flee
 
 
 def test_without_a_schedule_a_failed_backup_is_reported_for_a_day(fleet, monkeypatch):
-    fleet.done(ScheduleBackups("default", off=True))
+    fleet.done(TuneBackups("default", off=True))
     fleet.place.is_away = True
     fleet.finish(BackUpVolume("default", "v"))
     monkeypatch.setattr(settings, "DAY", 2 * MINUTE)
@@ -107,10 +107,10 @@ def test_without_a_schedule_a_failed_backup_is_reported_for_a_day(fleet, monkeyp
 
 
 def test_a_volume_whose_recent_backups_were_deleted_is_reported(often):
-    often.done(ScheduleBackups("default", off=True))
+    often.done(TuneBackups("default", off=True))
     often.save("old")
     often.live(180)
-    often.done(ScheduleBackups("default", MINUTE, 60 * MINUTE))
+    often.done(TuneBackups("default", MINUTE, 60 * MINUTE))
     for name, expected in ((often.save("new"), []), (often.save("newest"), ["backup-old"])):
         often.finish(DeleteBackups("default", *name.split("/")))
         assert often.problems() == expected

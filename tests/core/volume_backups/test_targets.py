@@ -26,8 +26,8 @@ from volstore.core.volume_backups.commands import (
     MoveByCopy,
     RemoveBackupTarget,
     RevertToBackup,
-    ScheduleBackups,
     SetUpBackups,
+    TuneBackups,
 )
 from volstore.core.volumes.commands import RegisterVolumes
 from volstore.protocol.backup_jobs import PASSWORD, RESTIC_ATTRIBUTE
@@ -106,7 +106,7 @@ def test_a_copied_target_goes_on_with_its_repositories(fleet):
 
 @pytest.mark.parametrize("kind", ["empty", "emptied", "old copy"])
 def test_health_names_the_volumes_that_have_no_recent_backup_in_a_new_target(fleet, kind):
-    fleet.done(ScheduleBackups("default", MINUTE, 60 * MINUTE))
+    fleet.done(TuneBackups("default", MINUTE, 60 * MINUTE))
     fleet.save("monday")
     fleet.places["/old copy"] = deepcopy(fleet.place)
     fleet.live(300)
@@ -115,7 +115,7 @@ def test_health_names_the_volumes_that_have_no_recent_backup_in_a_new_target(fle
         fleet.places.clear()
     assert fleet.set_up(address=ADDRESS if kind == "emptied" else f"/{kind}", is_new=True).state == "done"
     assert fleet.problems() == ["backup-old"]
-    fleet.done(ScheduleBackups("default", 30 * MINUTE))
+    fleet.done(TuneBackups("default", 30 * MINUTE))
     assert fleet.problems() == ["backup-old"]
     fleet.save("tuesday")
     assert fleet.problems() == []
@@ -206,7 +206,7 @@ def test_a_restore_of_the_registry_keeps_the_list_and_pauses_pruning(fleet):
     fleet.save("first")
     registry = fleet.backup()
     fleet.finish(DeleteBackups("default", "v"))
-    fleet.done(ScheduleBackups("default", MINUTE, MINUTE))
+    fleet.done(TuneBackups("default", MINUTE, MINUTE))
     fleet.write("later")
     fleet.restore(registry)
     fleet.live(400)

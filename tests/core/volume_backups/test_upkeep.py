@@ -13,8 +13,8 @@ from volstore.core.volume_backups.commands import (
     CreateFromBackup,
     DeleteBackups,
     DeleteOthersBackups,
-    ScheduleBackups,
     SetUpBackupsWithMode,
+    TuneBackups,
 )
 from volstore.core.volume_backups.rows import Repository, Saved, full
 
@@ -181,8 +181,8 @@ def test_a_delete_of_damaged_backups_spares_those_of_other_volumes(fleet):
 
 def test_a_new_backup_prunes_by_the_time_to_keep_that_was_set_last(fleet):
     hour = 3600 * 10**9
-    fleet.done(ScheduleBackups("default", every=hour, keep=hour))
-    fleet.done(ScheduleBackups("default", keep=4 * hour + hour // 2))
+    fleet.done(TuneBackups("default", every=hour, keep=hour))
+    fleet.done(TuneBackups("default", keep=4 * hour + hour // 2))
     for content in "abcdef":
         for _ in range(60):
             fleet.pass_(60)

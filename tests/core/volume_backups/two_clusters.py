@@ -26,7 +26,7 @@ def beside(fleet, **more):
 
 def clean_up(fleet):
     fleet.done(PauseFailover(False))
-    fleet.done(commands.ScheduleBackups("default", MINUTE, MINUTE))
+    fleet.done(commands.TuneBackups("default", MINUTE, MINUTE))
     fleet.live(400)
     for which in ({"only_earlier": True}, {"only_damaged": True}, {}):
         fleet.do(DeleteBackups(*V, **which))

@@ -109,7 +109,7 @@ async def test_a_logical_volume_without_our_tag_is_never_touched(host, model, na
 async def test_without_a_turn_nothing_is_written_and_the_caller_learns_why(host, model, monkeypatch):
     await host.start(shared=True)
     model.writes.clear()
-    host.answer = {"Failed": "this node agent can't do 'turn'"}  # as a node agent of 0.2.0 answers
+    host.answer = {"Failed": "the servers refuse the turn"}
     assert "FAILED_PRECONDITION" in await refusal(host.create())
     monkeypatch.setattr("volstore.plugins.lvm.locks.WAIT_SECONDS", 0.2)
     host.answer = {"Kind": "waits", "Text": "node b has the turn"}

@@ -6,7 +6,6 @@ the removal also revokes that token.
 
 from __future__ import annotations
 
-import re
 import time
 from typing import Any
 
@@ -24,8 +23,6 @@ from volstore.protocol import volume_users
 _LOOK_EVERY = 0.5
 _SHORT_ID = 8
 """Lists print so many characters of an ID."""
-_FIRST_VERSION = [0, 3]
-"""Servers can remove a node from this version on."""
 
 
 class NotRemoved(Exception):
@@ -66,18 +63,14 @@ def remove(client: SyncClient, node: str, timeout: float) -> None:
 
 
 def check_servers(client: SyncClient) -> None:
-    """Raise NotRemoved if the servers would refuse any removal. A drain needs fewer rights than a removal, and older
-    servers know it, so it would succeed and take the node's volumes away for nothing."""
+    """Raise NotRemoved if the servers would refuse any removal. A drain needs fewer rights than a removal, so
+    it would succeed and take the node's volumes away for nothing."""
     try:
         tokens_of_machines(client)
     except HttpError as error:
         if error.status != 403:
             raise
         raise NotRemoved(f"only a management token may remove a node: {error}") from None
-    for server in client.get("/v1/operator/health")["Nodes"]:
-        version = server["Node"]["version"] if server["Node"] else ""
-        if version and [int(number) for number in re.findall(r"\d+", version)[:2]] < _FIRST_VERSION:
-            raise NotRemoved(f"server {server['Name']} has version {version}, which can't remove nodes: upgrade it")
 
 
 def _drain_and_remove(client: SyncClient, node_id: str, name: str, timeout: float) -> list[str]:

@@ -62,7 +62,7 @@ class VolumeClass(Frozen, frozen=True, kw_only=True):
 
 class GuardedClass(VolumeClass, frozen=True, kw_only=True):
     """A class with the fields that feature level 10 added. A class that sets none of them is stored as a plain
-    `VolumeClass`, which older servers understand."""
+    `VolumeClass`."""
 
     keep_deleted: int = 0
     """How many nanoseconds a deleted volume of the class stays in the bin. With 0, its disk is destroyed at once."""

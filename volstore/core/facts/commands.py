@@ -134,8 +134,8 @@ def _with_facts(state: State, command: RegisterWithFacts) -> Iterator[tuple[Volu
 
 
 def changes_facts(state: State, command: RegisterWithFacts) -> bool:
-    """Whether the command would change any fact. If it wouldn't, the server can propose the plain register instead,
-    which also works while some server runs an older release."""
+    """Whether the command would change any fact. If it wouldn't, the server can propose the plain register
+    instead."""
     return any(
         state.volume(volume.namespace, volume.id) is None or not values.items() <= facts_of(state, volume).items()
         for volume, values in _with_facts(state, command)

@@ -47,6 +47,7 @@ from volstore.core.nodes.rows import Drain, Node, ReportedNode
 from volstore.core.rules import Refusal, Result, quoted, short
 from volstore.core.state import State
 from volstore.core.store.frozen import NOTHING
+from volstore.core.volume_backups.commands import Timing, TuneBackups, set_schedule
 from volstore.core.volumes.commands import RegisterVolumes, merge_volumes
 from volstore.core.volumes.rows import ACCESS_MODES, Volume
 from volstore.core.volumes.validation import bytes_refusal, modes_and_capabilities, shape_refusal
@@ -747,6 +748,22 @@ def _put_device(state: State, command: PutFenceDevice) -> Refusal | None:
 
 
 _retire_like(PutFenceDevice, _put_device, level=9, like=SetFenceDevice)
+
+# The schedule of backups.
+
+
+class TuneBackupsV1(Timing, frozen=True, tag="schedule-backups"):
+    """Change a namespace's schedule as TuneBackups does, and leave the namespace's options alone."""
+
+    off: bool = False
+
+
+_retire_like(
+    TuneBackupsV1,
+    lambda state, command: set_schedule(state, TuneBackups(*astuple(command))),
+    level=11,
+    like=TuneBackups,
+)
 
 # Draining a node.
 

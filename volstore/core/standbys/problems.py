@@ -90,12 +90,6 @@ LEFT_BEHIND = declare(
     "Some of a service's files wouldn't move.",
     "If the service needs those files after a failover, put them on one of its volumes. Or mount them read-only.",
 )
-MOUNTED_BY_NAME = declare(
-    "mounted-by-name",
-    NOTICE,
-    "A service's container could outlive the service.",
-    "Upgrade the service's hosts, and restart the service's unit on each. Only version 0.5.0 has this risk.",
-)
 LONG_MAINTENANCE_HOURS = 4
 _END_MAINTENANCE = "When the work is done, run `volstore service start {volume}`."
 IN_MAINTENANCE = declare("maintenance", NOTICE, "A service is in maintenance.", _END_MAINTENANCE)
@@ -267,12 +261,6 @@ def _of_containers(state: State, key: Key, service: Service, holder: Standby, *,
     if found.left_behind:
         text = f"{name} can write to {listed(found.left_behind)}, which would stay behind on node {host}"
         yield Problem(LEFT_BEHIND, text, holder.node_id, "", *key)
-    if found.named_volume:
-        text = (
-            f"{name} starts a container on node {host} that mounts {found.named_volume} by its name, so a crash during "
-            "that start could leave a second writer"
-        )
-        yield Problem(MOUNTED_BY_NAME, text, holder.node_id, "", *key)
 
 
 def _of_standbys(state: State, key: Key, holder: Standby, rows: list[Standby], *, automatic: bool) -> Iterator[Problem]:

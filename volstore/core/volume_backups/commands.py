@@ -89,15 +89,10 @@ class SetUpBackupsWithMode(SettingUp, frozen=True, tag="set-up-backups-with-mode
     read_only: bool = False
 
 
-class ScheduleBackups(Timing, frozen=True, tag="schedule-backups"):
-    """Change the schedule of all volumes of the namespace that have none of their own."""
-
-    off: bool = False
-
-
 class TuneBackups(Timing, frozen=True, tag="tune-backups"):
-    """Do as ScheduleBackups, and also set these fields of the namespace's `Options`, unless they are None. It is one
-    command, so that no prune comes between a shorter `keep` and the thinning that makes up for it."""
+    """Change the schedule of all volumes of the namespace that have none of their own, and set these fields of the
+    namespace's `Options`, unless they are None. It is one command, so that no prune comes between a shorter `keep`
+    and the thinning that makes up for it."""
 
     off: bool = False
     thinning: str | None = None
@@ -142,7 +137,7 @@ def _set_up(state: State, command: SettingUp) -> Refusal | Result | None:
     return begun if isinstance(begun, Refusal) else operations_begun([begun])
 
 
-def _schedule(state: State, command: ScheduleBackups | TuneBackups) -> Refusal | None:
+def set_schedule(state: State, command: TuneBackups) -> Refusal | None:
     target = state.volume_backups.targets.get(command.namespace)
     if target is None:
         return catalogue.target_refusal(state, command.namespace)
@@ -163,7 +158,7 @@ def _tune(state: State, command: TuneBackups) -> Refusal | None:
     bandwidth = old.bandwidth if command.bandwidth is None else command.bandwidth
     if bandwidth and not settings.LEAST_BANDWIDTH <= bandwidth <= settings.MOST_BANDWIDTH:
         return Refusal(400, "validation: the bandwidth is from 16KiB to 1TiB per second, or 0 for no limit")
-    if refusal := _schedule(state, command):
+    if refusal := set_schedule(state, command):
         return refusal
     state.volume_backups.options.put(replace(old, thinning=str(thinning) if any(thinning) else "", bandwidth=bandwidth))
     return None
@@ -189,15 +184,6 @@ Declaration(
     SetUpBackupsWithMode,
     apply=_set_up,
     level=12,
-    may=management_only,
-    cause=REQUEST,
-    names=lambda command: [command.namespace],
-)
-Declaration(
-    ScheduleBackups,
-    apply=_schedule,
-    fresh_time=lambda command, lag: lag > SECOND,
-    level=jobs.LEVEL,
     may=management_only,
     cause=REQUEST,
     names=lambda command: [command.namespace],

@@ -35,8 +35,7 @@ _EXPORTS = Path("/run/volstore-exports")
 def from_options(
     machine: Machine, exports: Sequence[str], directories: Sequence[str], *, named: bool = False
 ) -> list[Storage]:
-    """A storage that is given twice counts once, because scripts for 0.6.0 add their options to the line of
-    `volstore node replace`, which has them already. Raises click.UsageError."""
+    """Raises click.UsageError."""
     storages: list[Storage] = [LocalStorage(machine)] if named else []
     shared: list[tuple[str, Path, str]] = []
     for given in exports:
@@ -52,7 +51,7 @@ def from_options(
         if not directory.startswith("/") or not directory.isprintable():
             raise click.UsageError(f"--shared-dir: {directory!r} is no absolute path")
         shared.append((plugin_id, Path(directory).resolve(), ""))
-    return [*storages, *(SharedStorage(machine, *each) for each in dict.fromkeys(shared))]
+    return [*storages, *(SharedStorage(machine, *each) for each in shared)]
 
 
 def adjust_host(machine: Machine) -> None:

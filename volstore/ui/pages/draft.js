@@ -107,15 +107,13 @@ export function submit() {
 
 /**
  * Send the draft, unless somebody has changed the volume since the form was filled.
- * @param {(cas?: number) => Promise<unknown>} send
+ * @param {(cas: number) => Promise<unknown>} send
  */
 async function sendIfUnchanged(send) {
   const { draft, there } = writing
   const { error } = await attempt(send(there?.ModifyIndex ?? 0))
   if (!error) return
   const reason = error instanceof Refused ? error.reason : ''
-  // The servers take `cas` only once all of them are upgraded, and the form must work until then too.
-  if (reason === 'needs-upgrade') return send()
   if (reason !== 'changed') throw error
   const { value: now } = await attempt(get(`volume/csi/${segment(draft.ID)}`, { namespace: draft.Namespace }))
   if (!now) throw error
