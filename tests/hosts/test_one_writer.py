@@ -263,6 +263,7 @@ class Story:
         if host is self.standby and self.container_name:
             self.type(f"{self.engine} rm -f {self.container_name} || true", host)
             options += f" --name {self.container_name}"
+        self.type(f"mkdir -p /srv/{self.name}", host)  # A standby that has never served lacks it, and podman needs it.
         id = self.type(f"{self.engine} create {options} {self.image} true", host).split()[-1]
         if self.engine == "docker" and is_stuck:
             with wrecks.stuck(host, id):
@@ -356,7 +357,9 @@ class Story:
         until(self.is_ready_to_move, "the former holder is ready to take the service back")
 
     def end(self):
-        for host in self.hosts:
+        """The standby goes first. Otherwise it would take over, and its uninstall would kill the conmon of a hook's
+        container, which podman then fails to remove."""
+        for host in (self.standby, self.holder):
             if not host.is_on:
                 host.boot()
             host.run(f"volstore service uninstall {self.name}")
