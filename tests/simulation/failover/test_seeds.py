@@ -17,7 +17,6 @@ from volstore.server.leader.heartbeats import HeartbeatSettings
 
 FOUND_BY = {
     "a suspended guest is off": 2,
-    "a queue shares as its access mode does": 3,
     "the quorum doesn't count": 5,
     "any number in a row": 3,
     "no time to boot": 4,
@@ -32,7 +31,7 @@ FOUND_WITH = {
     "off needs no status": {"faults": ("one",), "moods": (IDLE,)},
     "a suspended guest is off": {**ONE_HOST, "devices": (GUEST,)},
     "one power supply is enough": {**ONE_HOST, "devices": (TWO_SUPPLIES,)},
-    "a queue shares as its access mode does": {"faults": ("move", "move", "restore"), "hosts": 4},
+    "a queue shares as its access mode does": {"faults": ("second writer",), "hosts": 4},
     "an automatic volume shares": {"faults": ("move",), "hosts": 7, "containers": True},
     "a doubtful device is trusted": {"faults": ("wrong plug",), "moods": (WORKS,), "hosts": 4},
     "a stop is announced only once": {"faults": ("unheard stop",), "moods": (WORKS,), "hosts": 4},

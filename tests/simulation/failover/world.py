@@ -10,13 +10,15 @@ from hashlib import sha256
 import structlog
 
 from tests.core.attachments.helpers import managed
-from tests.core.machine import Machine, set_device, volume
+from tests.core.machine import Machine, allocation, set_device, volume
 from tests.simulation.failover.hosts import FAILS, HANGS, IDLE, LATE, WORKS, Host
 from tests.simulation.failover.rules import Rules
 from tests.simulation.loop import NodeLoop, Scheduler
 from volstore.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
-from volstore.core.claims.commands import ReleaseClaim
+from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
+from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
+from volstore.core.claims.rows import WRITE
 from volstore.core.failover.commands import PauseFailover, SetFailover
 from volstore.core.failover.device_commands import SetFenceDevice
 from volstore.core.failover.host_commands import RequestPowerOff
@@ -43,7 +45,7 @@ FAULTS = (
     *("one", "one", "one", "two", "many", "leader", "quorum", "server", "pause", "word"),
     *("twin", "restore", "cold start", "rollout", "request", "move"),
 )
-RARE_FAULTS = ("unheard stop", "wrong plug", "no link")
+RARE_FAULTS = ("unheard stop", "wrong plug", "no link", "second writer")
 """Faults that a world has only if it asks for them."""
 
 
@@ -263,7 +265,12 @@ class World:
         elif kind == "move" and (holder := self.writer(id := draw.choice(self.volumes))):
             self.operator(ReleaseClaim("default", id, holder.boot_id, 3))
         elif kind in RARE_FAULTS and all(host.healthy for host in hosts):
-            begin = {"unheard stop": self._stop_unheard, "wrong plug": self._set_wrong_plug, "no link": self._lose_link}
+            begin = {
+                "unheard stop": self._stop_unheard,
+                "wrong plug": self._set_wrong_plug,
+                "no link": self._lose_link,
+                "second writer": self._mount_by_hand,
+            }
             begin[kind](draw.choice(hosts), seconds)
         if draw.random() < 0.2:
             self._backup = b"".join(self.machine.fsm.capture().chunks())
@@ -276,6 +283,12 @@ class World:
             self.pause_server(member, seconds)
         host.stop_agent_in_order()
         self.later(seconds + 40, host.start_agent)
+
+    def _mount_by_hand(self, host, seconds):
+        """Somebody tries to mount the manual volume beside its service. Only the volume's queue speaks against that."""
+        if self.writer(id := self.volumes[-1]) not in (None, host):
+            self.operator(PutAllocationsAnywhere((allocation(host.boot_id, node_id=host.name),)))
+            self.operator(ClaimVolume("default", id, host.boot_id, WRITE))
 
     def _set_wrong_plug(self, host, seconds):
         """A running host gets a device that calls it off, and is cut off soon after the device's first check."""
