@@ -172,12 +172,20 @@ class World:
     # The registry.
 
     def want(
-        self, *attachments: Attachment, operations: list[Operation] | None = None, revoked: list[Revoked] | None = None
+        self,
+        *attachments: Attachment,
+        operations: list[Operation] | None = None,
+        revoked: list[Revoked] | None = None,
+        restored_index: int = 0,
     ) -> int:
         """Set the registry's work. Returns its index."""
         self._index += 1
         work = Work(
-            index=self._index, attachments=list(attachments), operations=operations or [], revoked=revoked or []
+            index=self._index,
+            attachments=list(attachments),
+            operations=operations or [],
+            revoked=revoked or [],
+            restored_index=restored_index,
         )
         write_whole(self.agent_settings.work, msgspec.json.encode(work))
         return self._index

@@ -231,10 +231,13 @@ def test_force_and_fences_free_a_volume_however_it_is_stuck(tmp_path: Path) -> N
         until(lambda: not two.leftovers(), two.text)
 
 
-def test_a_volume_without_a_record_is_unstaged_even_if_no_report_or_mount_shows_its_stage(world: World) -> None:
+@pytest.mark.parametrize("restored_index", [0, 1], ids=["never restored", "restored"])
+def test_a_volume_without_a_record_is_unstaged_even_if_no_report_or_mount_shows_its_stage(
+    world: World, restored_index: int
+) -> None:
     world.volume()
     world.start_driver()
-    world.want(attachment(claim(released=True), state="leaving"))
+    world.want(attachment(claim(released=True), state="leaving"), restored_index=restored_index)
     world.start_agent()
     until(lambda: world.calls("NodeUnstageVolume"), "it is unstaged")
     world.gone()

@@ -95,6 +95,8 @@ class Computer:
         self.staged: set[VolumeKey] = set()
         self.record_files: dict[VolumeKey, bytes] = {}
         self.lost_records = False
+        self.strays: set[str] = set()
+        """The mounts that a driver has made although the host has no record of their volume any more."""
         self.drivers = {plugin_id: Driver(self, plugin_id) for plugin_id in (ATTACHING, PLAIN)}
         self.loop: NodeLoop | None = None
         """The agent's, while it runs."""
@@ -236,6 +238,8 @@ class Driver:
             case "NodeUnstageVolume":
                 computer.staged.discard(key)
             case "NodePublishVolume" if not any(mount.point == target for mount in computer.mounts):
+                if key not in computer.record_files:
+                    computer.strays.add(target)
                 options = frozenset({"ro" if request["readonly"] else "rw"})
                 computer.mounted([*computer.mounts, Mount("8:1", "/" + key.external_id, target, options, "ext4", True)])
             case "NodeUnpublishVolume":

@@ -78,8 +78,15 @@ def test_a_registry_that_is_recovered_from_an_outdated_disk_gives_no_disk_to_two
 
 
 def test_a_mount_that_both_agent_and_registry_have_forgotten_keeps_its_disk() -> None:
-    assert World(920009, loses=True, forgets=True, level=8).run(FAULTY_SECONDS) == ""
+    assert World(160107, loses=True, forgets=True).run(FAULTY_SECONDS) == ""
 
 
-def test_a_stage_that_was_never_reported_is_undone_after_its_record_was_lost() -> None:
-    assert World(303, forgets=True).run(FAULTY_SECONDS) == ""
+@pytest.mark.parametrize(("seed", "loses"), [(303, False), (160077, True)])
+def test_a_stage_that_was_never_reported_is_undone_after_its_record_was_lost(seed: int, loses: bool) -> None:
+    assert World(seed, loses=loses, forgets=True).run(FAULTY_SECONDS) == ""
+
+
+def test_a_mount_that_comes_after_its_record_and_its_claim_are_gone_is_listed_for_the_operator() -> None:
+    told: list[str] = []
+    assert World(155027, forgets=True, show=told.append).run(FAULTY_SECONDS) == ""
+    assert any(line.endswith("is unmounted by hand") for line in told)

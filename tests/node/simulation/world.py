@@ -481,6 +481,18 @@ class World:
                 computer.loop.resume()
             self.start_agent(computer)
             self.do(drain_node(name, False))
+        if self._forgets:
+            self.later(QUIET_SECONDS / 3, self._unmount_strays)
+
+    def _unmount_strays(self) -> None:
+        """A killed agent's call may take effect after its record is lost and a fence has ended its claim. Then nothing
+        says which volume the mount shows. Health must list that mount, and the operator unmounts it by hand."""
+        for name, computer in self.computers.items():
+            host = self.state.attachments.host(name)
+            unknown = {one.path for one in host.unexpected if not one.plugin_id} if host is not None else set()
+            for point in sorted(computer.strays & unknown):
+                self.note(name, f"{point} is unmounted by hand")
+                computer.mounted([mount for mount in computer.mounts if mount.point != point])
 
 
 def _says(known: Node, told: Node) -> bool:

@@ -464,11 +464,7 @@ class Reconciler:
         # An empty record may be left from an earlier attachment, which may have had other modes.
         if record is not None and desired is not None and record.nothing_left:
             record = replace(record, block=desired.attachment_mode == BLOCK_DEVICE, one_writer=False)
-        # Unknown targets of a leaving volume are removed, but not after a restore. They may then belong to claims that
-        # the backup lacks.
-        if key in self._revoked or (
-            desired and desired.state == LEAVING and self.work and not self.work.restored_index
-        ):
+        if key in self._revoked or (desired and desired.state == LEAVING):
             record = self._leaving_record(key, table)
         seen = look(table, self._host.paths, key, record, desired, self._host.shows_block_device)
         if record is None:
@@ -530,6 +526,8 @@ class Reconciler:
         nameless = self._host.paths.nameless(key, seen.foreign)
         if key in self._revoked:
             shown, unchecked = bool(seen.staging or seen.foreign), not self._revoked[key]
+        elif seen.foreign and self.work and self.work.restored_index:
+            return record  # After a restore, unknown targets may belong to claims that the backup lacks, so they stay.
         else:  # A staged volume need not have a mount, and an earlier node agent may not have reported it.
             shown, unchecked = False, key in self._inherited
         if nameless or (record is None and (shown or (unchecked and self.plugins.get(key.plugin_id) is not None))):
