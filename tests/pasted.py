@@ -49,6 +49,11 @@ class Step:
         return re.fullmatch(pattern + re.escape(self.shown[end:]), output.rstrip(), re.DOTALL) is not None
 
 
+def agreed(command):
+    """The command with --yes if it may ask a question, for a test that types a printed command without a terminal."""
+    return re.sub(r"node (fence|replace)(?= )|failover resume|bin empty|service stop", r"\g<0> --yes", command)
+
+
 def steps(guide: str) -> list[Step]:
     """All commands in a guide's text, in order."""
     found: list[Step] = []

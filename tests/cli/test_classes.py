@@ -1,5 +1,6 @@
 """`volstore class`, and the files that it reads."""
 
+import json
 import re
 
 import pytest
@@ -86,23 +87,42 @@ async def test_a_bad_file_is_refused_with_its_fault(cli, registry, text, fault):
 @pytest.mark.parametrize(
     "line",
     [
-        'keep_deleted = "24h"',
-        "protected = true",
         'failover = "automatic"',
         'backup_pause = "10s"',
         'snapshot_schedule { every = "6h", keep = "168h" }',
     ],
 )
 async def test_a_person_is_asked_before_a_class_loses_a_safeguard(cli, registry, monkeypatch, line):
-    monkeypatch.setattr("volstore.cli.volumes.kept.is_typed_by_hand", lambda: True)
     write("full.hcl", f'class "a" {{\n plugin_id = "p"\n {line}\n}}')
     write("bare.hcl", 'class "a" { plugin_id = "p" }')
     assert (await cli("class", "apply", "full.hcl")).code == 0
     row = registry.state.classes.get("a")
+    refused = await cli("class", "apply", "bare.hcl", stdin=b"y\n")
+    assert (refused.code, "give --yes" in refused.stderr, registry.state.classes.get("a")) == (1, True, row)
+    monkeypatch.setattr("volstore.cli_common.questions.has_terminal", lambda: True)
     declined = await cli("class", "apply", "bare.hcl", stdin=b"n\n")
     assert (declined.code, f"loses {line}, " in declined.stderr, registry.state.classes.get("a")) == (1, True, row)
     assert (await cli("class", "apply", "--yes", "bare.hcl")).code == 0
     assert registry.state.classes.get("a") != row
+
+
+@pytest.mark.parametrize(
+    ("first", "then", "bin", "is_protected"),
+    [
+        ("", "", "24h0m0s", False),
+        ('keep_deleted = "0"', "", "", False),
+        ('keep_deleted = "7d", protected = true', "", "168h0m0s", True),
+        ('keep_deleted = "7d", protected = true', 'keep_deleted = "0", protected = false', "", False),
+    ],
+)
+async def test_a_new_class_has_a_bin_and_only_a_file_that_says_so_drops_it(
+    cli, registry, first, then, bin, is_protected
+):
+    for lines in (first, then):
+        applied = await cli("class", "apply", "-", stdin=f'class "a" {{ plugin_id = "p"\n {lines} }}'.encode())
+        assert applied.code == 0, applied.stderr
+    shown = json.loads((await cli("class", "status", "--json", "a")).stdout)
+    assert (shown["KeepDeleted"], shown["Protected"]) == (bin, is_protected)
 
 
 async def test_a_safeguard_that_is_switched_off_in_the_file_needs_no_warning(cli, registry):
@@ -111,7 +131,7 @@ async def test_a_safeguard_that_is_switched_off_in_the_file_needs_no_warning(cli
         'keep_deleted = "1h", protected = true, secrets { k = "v" }',
         'keep_deleted = "0s", protected = false',
     ):
-        applied = await cli("class", "apply", "-", stdin=f'class "a" {{ plugin_id = "p", {lines} }}'.encode())
+        applied = await cli("class", "apply", "--yes", "-", stdin=f'class "a" {{ plugin_id = "p", {lines} }}'.encode())
         assert applied.code == 0
         said += re.findall("loses (.*), which", applied.stderr)
     assert said == ["its secrets (k)"]

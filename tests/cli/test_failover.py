@@ -109,11 +109,13 @@ async def test_a_fence_by_hand_says_what_it_needs_and_asks_on_a_terminal(registr
     assert "it has no fence device" in (await cli("node", "fence", "--power-off", "n1")).stderr
     questions = []
     with monkeypatch.context() as terminal:
-        terminal.setattr(fences, "has_terminal", lambda: True)
+        terminal.setattr("volstore.cli_common.questions.has_terminal", lambda: True)
         terminal.setattr(fences.click, "confirm", lambda question, err: questions.append(question))
         assert (await cli("node", "fence", "--force", "n1")).code == 1
     assert ("be reset before" in questions[0], registry.state.attachments.host("n1").fenced) == (True, False)
-    assert "be reset before" in (await cli("node", "fence", "--force", "n1")).stderr
+    assert "give --yes" in (await cli("node", "fence", "--force", "n1")).stderr
+    assert not registry.state.attachments.host("n1").fenced
+    assert "be reset before" in (await cli("node", "fence", "--force", "--yes", "n1")).stderr
     assert registry.state.attachments.host("n1").fenced
 
 
@@ -133,5 +135,5 @@ async def test_a_new_device_comes_with_the_command_that_tries_it(registry, cli):
 
 async def test_the_fence_of_a_host_that_has_just_died_is_told_to_wait(registry, cli):
     registry.apply(managed("n1"))
-    refused = await cli("node", "fence", "n1")
+    refused = await cli("node", "fence", "--yes", "n1")
     assert (refused.code, "If it has only just gone off, repeat this once" in refused.stderr) == (1, True)

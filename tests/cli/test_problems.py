@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from tests.core.attachments.helpers import managed
 from tests.core.machine import allocation, fingerprint, node, put_node, volume
+from tests.pasted import agreed
 from volstore.core.attachments.commands import ReportAttachments
 from volstore.core.attachments.rows import TargetState, VolumeState
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
@@ -70,7 +71,9 @@ async def test_the_offered_fence_fences_a_node_whose_id_looks_like_an_option(reg
     registry.apply(SetNodeStatus("-n1", "down"))
     shown = (await cli("volume", "status", "-short", "--", "-help")).stdout
     assert "* node web-1 is down and keeps volume -help" in shown
-    assert (await cli(*shlex.split(shown.partition("is off, and run `volstore ")[2].partition("`")[0]))).code == 0
+    assert (
+        await cli(*shlex.split(agreed(shown.partition("is off, and run `volstore ")[2].partition("`")[0])))
+    ).code == 0
     assert registry.state.attachments.host("-n1").fenced
 
 
@@ -81,7 +84,7 @@ async def test_the_offered_fence_fences_a_node_whose_id_looks_like_an_option(reg
         ("node volumes NODE", "-help"),
         ("node eligibility -disable NODE", "ineligible"),
         ("node drain -enable -yes -detach NODE", "-n1"),
-        ("node fence -force NODE", "Node web-1 (-n1) is fenced"),
+        ("node fence -force -yes NODE", "Node web-1 (-n1) is fenced"),
         ("volume status -node NODE", "-help"),
     ],
 )

@@ -7,7 +7,6 @@ import pytest
 from tests.core.machine import volume
 from tests.core.standbys import KEY, finds, with_inventories
 from volstore.cli import services
-from volstore.cli.nodes import fences
 from volstore.client import Client, Connection
 from volstore.core.failover.commands import SetFailover
 from volstore.core.standbys.inventories import ReportFindings, ReportRemarks
@@ -60,7 +59,8 @@ async def test_a_command_succeeds_only_once_the_host_has_followed(cli, url, word
         (True, "no mount", False, "running"),
         (True, "no mount", True, "stopped"),
         (True, "", False, "stopped"),
-        (False, "no mount", False, "stopped"),
+        (False, "no mount", True, "running"),
+        (False, "", False, "stopped"),
     ],
 )
 async def test_a_stop_asks_a_person_before_it_may_delete_data(
@@ -70,8 +70,7 @@ async def test_a_stop_asks_a_person_before_it_may_delete_data(
     machine.done(ReportFindings(*KEY, "a", "run", Inventory(), Findings(misplaced=misplaced)))
     registry, url = await registries()
     registry._machine.load(list(machine.state.capture().chunks()))()
-    monkeypatch.setattr(services, "is_typed_by_hand", lambda: by_hand)
-    monkeypatch.setattr(fences, "has_terminal", lambda: True)
+    monkeypatch.setattr("volstore.cli_common.questions.has_terminal", lambda: by_hand)
     monkeypatch.setattr("click.confirm", lambda question, err: answer and misplaced in question)
     await cli("service", "stop", "--detach", "v", "--address", url)
     assert json.loads((await cli("service", "status", "--json", "v", "--address", url)).stdout)["DesiredState"] == state

@@ -67,7 +67,8 @@ def crawling(host):
 
 def setup_command(target, secrets="/root/secrets"):
     """The nightly backups are half a day away, so that they never begin during a test."""
-    return f"volstore volume backup setup {target} --secrets-file {secrets} --at {(time.gmtime().tm_hour + 12) % 24}:00"
+    hour = (time.gmtime().tm_hour + 12) % 24
+    return f"volstore volume backup setup --yes {target} --secrets-file {secrets} --at {hour}:00"
 
 
 def write_secrets(host, **more):

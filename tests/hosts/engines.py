@@ -16,7 +16,7 @@ def lab(module_lab):
     for host in module_lab.nodes("alpha", "beta"):
         for engine in ENGINES:
             host.engine(engine)
-    classes = {"default": {}, "scratch": {"DeleteOnRemove": True}, "fast": {"Prefix": "fast-"}}
+    classes = {"default": {}, "scratch": {"DeleteOnRemove": True, "KeepDeleted": "0"}, "fast": {"Prefix": "fast-"}}
     for name, fields in classes.items():
         module_lab.api("PUT", f"/v1/class/{name}", {"Name": name, "PluginID": "dir", **fields})
     return module_lab

@@ -121,7 +121,7 @@ def service(hosts):
     try:
         yield made
     finally:
-        hosts[0].run(f"volstore service stop --detach {made.name}")
+        hosts[0].run(f"volstore service stop --yes --detach {made.name}")
         for host in hosts:
             host.run(f"systemctl disable --now {made.unit}")
             host.sh("systemctl start docker; docker ps -aq | xargs -r docker rm -fv; podman rm -af -t 0")

@@ -85,7 +85,7 @@ def test_the_brakes_hold_until_resume_and_all_outlets_of_a_group_must_confirm(la
         until(lambda: "gets 5 minutes to boot" in health(), "health names the cold start", 180)
         time.sleep(LONGER_THAN_A_FAILOVER)
         assert (lab.api("GET", "/v1/fences"), writers()) == ([], ["a"])
-        lab.volstore("operator", "failover", "resume")
+        lab.volstore("operator", "failover", "resume", "--yes")
         until(lambda: writers() == ["a", "b"], "the second group has fenced a", 120)
 
         # The next holder is cut off within the hour, and goes on writing.
@@ -97,7 +97,7 @@ def test_the_brakes_hold_until_resume_and_all_outlets_of_a_group_must_confirm(la
 
         # One of its outlets doesn't switch.
         (lab.shared / "b-right.stuck").touch()
-        lab.volstore("operator", "failover", "resume")
+        lab.volstore("operator", "failover", "resume", "--yes")
         until(lambda: "(group 2, device 2)" in health(), "health names the outlet", 120)
         assert (b.is_on, writers()) == (True, ["a", "b"])
         (lab.shared / "b-right.stuck").unlink()

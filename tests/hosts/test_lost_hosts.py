@@ -10,6 +10,7 @@ from tests.hosts.helpers import typed
 from tests.hosts.host import Host
 from tests.hosts.lab import until
 from tests.invitations import with_tokens
+from tests.pasted import agreed
 
 pytestmark = pytest.mark.nightly
 STORAGE = "--shared-dir /srv/shared"
@@ -23,7 +24,7 @@ def status(host):
 def follow(host, beginning):
     """Type the command that the status prints."""
     found = until(lambda: re.search(f"`({beginning}[^`]*)`", status(host)), f"the status names {beginning}", 120)
-    return typed(host, found[1])
+    return typed(host, agreed(found[1]))
 
 
 def reinstall(lab, lost, printed):
@@ -74,6 +75,6 @@ def test_two_hosts_are_replaced_under_their_names(lab, hosts):
     a, b = (reinstall(lab, host, printed) for host in (a, b))
     for host in (a, b):
         typed(host, INSTALL)
-    typed(c, "volstore operator failover resume")  # The status names this only if the pause holds something back.
+    typed(c, "volstore operator failover resume --yes")  # The status names this only if the pause holds something back.
     until(lambda: is_healthy(c), "the cluster is healthy", 120)
     assert a.sh("cat /srv/db/file") == "rows\n"

@@ -214,7 +214,7 @@ class Story:
         self.told.append(f"{host.name} loses power{', and is fenced' if is_fenced else ''}")
         host.power_cut()
         if is_fenced:
-            self.lab.volstore("node", "fence", "--force", host.name)
+            self.lab.volstore("node", "fence", "--force", "--yes", host.name)
             self.check()
         host.boot()
         if is_fenced:

@@ -518,7 +518,7 @@ def test_a_container_is_frozen_after_a_pause_and_killed_after_a_fence(host, serv
     service.writes()
 
     pause()
-    lab.volstore("node", "fence", "--force", "a")
+    lab.volstore("node", "fence", "--force", "--yes", "a")
     host.freeze(False)
     service.has_left()
     until(lambda: not host.sh("docker ps -q"), "Docker has noticed the container's end")

@@ -115,7 +115,7 @@ def test_slips_in_a_containers_mounts_are_named_and_lose_no_data(lab):
 
     def corrects(mount):
         assert "service stop -- db" in installs(a, mount)
-        a.sh("volstore service stop db; volstore service start db")
+        a.sh("volstore service stop --yes db; volstore service start db")
 
     assert "no container mounts volume db" in installs(a, "/srv/typo:/pg/data")
     assert "would delete data" in a.run("volstore service uninstall db").stdout
@@ -127,7 +127,8 @@ def test_slips_in_a_containers_mounts_are_named_and_lose_no_data(lab):
     until(lambda: "a local volume hides volume db at /pg/data" in problems(), "health names the path")
     assert "docker cp" in problems()
     assert "would delete data" in a.run("volstore volume move db b").stdout
-    a.sh("volstore service stop db")
+    assert "give --yes" in a.run("volstore service stop db").stdout
+    a.sh("volstore service stop --yes db")
     for host in reversed(hosts):
         host.sh("volstore service uninstall db")
     a.sh("volstore service forget db")

@@ -346,7 +346,7 @@ class Replicas:
             self.released(volume)
             self.hub(f"volstore volume delete {volume}")
             if volume in self.hub("volstore volume bin list"):
-                self.hub(f"volstore volume bin empty {volume}")
+                self.hub(f"volstore volume bin empty --yes {volume}")
 
     # Faults. Those of one host are in machine.py and pools.py.
 

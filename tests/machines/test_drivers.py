@@ -72,7 +72,7 @@ def test_csi_driver_nfs(request):
     a.sh("volstore mount k2 /srv/k2")
     assert a.sh("cat /srv/k2/f") == "moved\n"
     a.sh("volstore unmount k2")
-    cluster.sh("volstore volume delete k2")
+    cluster.sh("volstore volume delete k2; volstore volume bin empty k2")
     assert "Permission denied" in a.run("sudo -u nobody ls /var/lib/csi-nfs").stdout
 
 
@@ -92,5 +92,5 @@ def test_democratic_csi(request):
     cluster.sh("volstore class apply -", input=its_class)
     cluster.sh("volstore volume create m1 --class democratic")
     check_that_data_moves("m1", a, b)
-    cluster.sh("volstore volume delete m1")
+    cluster.sh("volstore volume delete m1; volstore volume bin empty m1")
     assert cluster.nas().sh("find /export/democratic -name f") == ""

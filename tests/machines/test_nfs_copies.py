@@ -62,7 +62,7 @@ def test_a_copy_of_a_database_that_another_host_writes_is_sound_or_marked(cluste
     assert (is_marked, b.sh(f"{SOUND} /mnt/small/{copy}/db")) == (False, "True\n")
     cluster.sh(
         f"volstore volume snapshot delete {mode}-busy; volstore volume delete {mode}; "
-        f"volstore volume delete {mode}-quiet; volstore volume bin empty {mode} {mode}-quiet"
+        f"volstore volume delete {mode}-quiet; volstore volume bin empty --yes {mode} {mode}-quiet"
     )
 
 

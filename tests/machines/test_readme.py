@@ -77,7 +77,7 @@ def test_all_hosts_lose_power_while_the_holder_serves_without_its_disk(three):
         three.give_up_last_commit(before=cut)
         three.settle()
     finally:
-        three.on(three.hosts["c"], "volstore operator failover resume")
+        three.on(three.hosts["c"], "volstore operator failover resume --yes")
 
 
 def test_a_restore_is_rehearsed(three):

@@ -134,7 +134,7 @@ def test_the_holders_disk_fails_and_then_the_link(replicas):
     replicas.until(lambda: replicas.drbd(old).disk == "Diskless", "DRBD has detached the disk")
     replicas.serves(old)
     replicas.link_between(up=False)
-    replicas.hub("volstore operator failover resume")
+    replicas.hub("volstore operator failover resume --yes")
     replicas.serves(new)
     replicas.gives_up(old)
     replicas.link_between(up=True)

@@ -97,7 +97,7 @@ def test_a_holder_does_not_go_back_to_its_old_disk_while_the_copy_with_the_newes
     replicas.until(lambda: replicas.drbd(holder).disk not in ("", "Diskless"), "the old disk is attached")
     replicas.stays(lambda: replicas.drbd(holder).role != "Primary", "the old disk isn't promoted", 10)
     assert "no usable copy" in replicas.problems()
-    replicas.hub("volstore operator failover resume")
+    replicas.hub("volstore operator failover resume --yes")
     other.boot()
     replicas.compare_copies()
 

@@ -101,7 +101,7 @@ def test_the_manuals_steps_keep_the_newer_file_when_an_image_could_pass_for_curr
         other.wake()
 
     replicas.until(lambda: replicas.is_down(restored), f"{restored.name} is down")
-    replicas.hub(f"volstore node fence {restored.name}")
+    replicas.hub(f"volstore node fence --yes {restored.name}")
     using = f"volstore volume copy use {VOLUME} {other.name} --accept-loss"
     replicas.until(lambda: is_accepted(using), f"{other.name} has started its copy, and that copy is chosen")
     replicas.serves(other)

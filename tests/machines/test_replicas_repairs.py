@@ -164,7 +164,7 @@ def test_only_copy_use_chooses_an_older_copy_and_it_loses_only_what_that_copy_mi
     using = f"volstore volume copy use {VOLUME} {stale.name}"
     assert replicas.cluster.run(f"volstore volume copy replace {VOLUME} {gone.name} {gone.name}").returncode == 1
     assert "node fence" in replicas.cluster.run(f"{using} --accept-loss").stdout
-    replicas.hub(f"volstore node fence {gone.name}")
+    replicas.hub(f"volstore node fence --yes {gone.name}")
     assert "--accept-loss" in replicas.cluster.run(using).stdout
     assert replicas.drbd(stale).role == "Secondary"
     at_risk = set(replicas.records()) - on_both
@@ -211,7 +211,7 @@ def test_a_restore_of_the_registry_does_not_bring_the_old_holder_back(replicas):
     replicas.hub(f"volstore operator backup restore {backup}")
     old.link(up=True)
     replicas.in_step()
-    replicas.hub("volstore operator failover resume")
+    replicas.hub("volstore operator failover resume --yes")
     assert replicas.settle() == (new, old)
     assert replicas.writes(new) == run
 
@@ -236,7 +236,7 @@ def test_servers_that_have_forgotten_a_takeover_thaw_nobody_until_both_hosts_hav
     replicas.serves(new)
     new.reach(HUB, can=True)
     replicas.in_step()
-    replicas.hub("volstore node hosts-checked; volstore operator failover resume")
+    replicas.hub("volstore node hosts-checked; volstore operator failover resume --yes")
     replicas.until(lambda: replicas.succeeds(new, "volstore node adopt"), "the new holder's mount is registered")
     replicas.compare_copies()
 

@@ -9,6 +9,7 @@ import pytest
 from tests.machines.disks import FAULTS
 from tests.machines.lab import at_once
 from tests.machines.replicas import PATH, VOLUME
+from tests.pasted import agreed
 
 SETTINGS = "cat /proc/sys/kernel/panic; grep errors= /proc/fs/ext4/vda/options; systemctl show -P RuntimeWatchdogUSec"
 
@@ -120,7 +121,7 @@ def test_a_move_from_a_sick_holder_advises_a_fence_that_holds_when_the_disk_wake
     a.root_disk.hang()
     moving = replicas.cluster.run(f"volstore volume move --wait 90s {VOLUME} b")
     assert (moving.returncode, "switch that host off" in moving.stdout) == (1, True), moving.stdout
-    replicas.hub(re.search("`(volstore node fence --force.*?)`", moving.stdout)[1])
+    replicas.hub(agreed(re.search("`(volstore node fence --force.*?)`", moving.stdout)[1]))
     replicas.serves(b)
     a.root_disk.wake()
     replicas.gives_up(a)

@@ -183,7 +183,7 @@ def test_a_service_stays_put_in_maintenance_and_when_stopped_and_is_reverted_mea
     replicas.hub(f"volstore service start {VOLUME}")
     holder, _ = replicas.settle()
     assert "mistake" not in replicas.on(holder, f"ls {PATH}/")
-    replicas.hub(f"volstore volume bin empty {VOLUME}")
+    replicas.hub(f"volstore volume bin empty --yes {VOLUME}")
     replicas.compare_copies()
 
 

@@ -15,7 +15,7 @@ from tests.hosts.host import CHECKOUT
 from tests.machines.lab import at_once
 from tests.machines.test_replicas_root_disks import SETTINGS
 from tests.machines.three_hosts import IMAGE, commands_of, turns_of
-from tests.pasted import steps
+from tests.pasted import agreed, steps
 
 PAGE = CHECKOUT / "docs/guides/tasks.md"
 INSTALL = commands_of(3)[1][0]
@@ -50,7 +50,7 @@ def follow(three, heading, part=slice(None), instead_of_a="a"):
         command = command.replace("volstore service install … ", f"{INSTALL.rpartition(' ')[0]} ")
         command = command.replace("volstore service install …", INSTALL)
         for names in turns_of(place):
-            typed += len(at_once(*(partial(run, three, name, step, command) for name in names)))
+            typed += len(at_once(*(partial(run, three, name, step, agreed(command)) for name in names)))
     return typed
 
 
@@ -172,7 +172,7 @@ def test_one_lost_host_takes_four_commands_and_loses_nothing(three):
     for _ in three.get("/v1/volumes/kept"):  # Earlier scenarios have left disks in the bin.
         three.type("c", names_next(three, "volstore volume copy replace --disk"))
     becomes_healthy(three)
-    three.type("c", "volstore volume bin empty")
+    three.type("c", "volstore volume bin empty --yes")
     with_a_as_holder(three)
 
 

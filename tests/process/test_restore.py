@@ -63,7 +63,7 @@ def test_a_name_keeps_its_disk_and_its_one_writer(site):
     for volume, text in (("db", "NEW"), ("db-old", "OLD")):
         read = (mount(site, "a", volume) / "data").read_text()
         assert (on(site, "a", "unmount", volume)[0], read) == (0, text)
-    assert "Failover is active" in site.done("operator", "failover", "resume")
+    assert "Failover is active" in site.done("operator", "failover", "resume", "--yes")
 
 
 @needs_root
@@ -92,7 +92,7 @@ def test_an_old_schedule_prunes_nothing_before_the_resume(site):
     assert any("no snapshot is pruned" in problem for problem in site.problems("s1"))
     assert min(collected) in site.done("operator", "failover", "status")
 
-    said = site.done("operator", "failover", "resume")
+    said = site.done("operator", "failover", "resume", "--yes")
     assert all(f"* snapshot {name} of volume default/logs" in said for name in collected), said
     until(lambda: not collected & snapshots(), "the schedule prunes")
     schedule("off")

@@ -98,7 +98,7 @@ def test_a_class_with_a_time_out_serves_every_namespace(sites, commit):
 def test_a_node_is_fenced_without_a_terminal(sites, commit):
     site, id = sites(commit), "00000002-1111-2222-3333-000000000002"
     site.ask("PUT", f"/v1/node/{id}", {"Name": "gone", "Status": "down", "ManagesVolumes": True, "SecretID": id[::-1]})
-    site.script(f"volstore node fence {id} < /dev/null")
+    site.script(f"volstore node fence --yes {id} < /dev/null")
 
 
 def test_emptying_the_bin_destroys_no_kept_disk(sites, commit):

@@ -82,7 +82,7 @@ def test_the_name_of_another_node_is_refused_before_there_is_a_server(site):
     code, said = site.run(*site.server("taken", "--join", site.token("server"), "--plugin", "dir"), on="taken")
     assert (code, "`volstore node replace -- taken`" in said) == (1, True), said
     assert not (site.folder / "taken/volstore.toml").exists()
-    assert "setup node --join" in site.done("node", "replace", "taken")
+    assert "setup node --join" in site.done("node", "replace", "--yes", "taken")
     assert [token for token in site.client().get("/v1/acl/tokens") if "taken" in token["Name"]] == []
 
 
@@ -99,7 +99,7 @@ def test_a_server_that_has_lost_its_disk_joins_again_after_server_remove(site):
 @pytest.mark.timeout(600)
 def test_beside_a_dead_server_no_other_restarts_and_one_command_retires_it(site, monkeypatch):
     monkeypatch.setattr(host_restart, "_SAFE_SECONDS", 0)
-    assert "the server s3 answers" in site.run("node", "replace", "s3")[1]
+    assert "the server s3 answers" in site.run("node", "replace", "--yes", "s3")[1]
     # A login to the console has the name of the server's token, and ends with that token.
     once = site.client("s3").put("/v1/acl/token/onetime", None)["OneTimeToken"]["OneTimeSecretID"]
     site.client("s3", secret="").put("/v1/acl/token/onetime/exchange", {"OneTimeSecretID": once})
@@ -108,7 +108,7 @@ def test_beside_a_dead_server_no_other_restarts_and_one_command_retires_it(site,
     with pytest.raises(Failed, match="without s2 there would be 1 of 3 voters"):
         host_restart.restart_in_turn(site.client(), "s2", pytest.fail)
 
-    line = re.search("volstore setup server (--join .*)", with_tokens(site.done("node", "replace", "s3")))[1]
+    line = re.search("volstore setup server (--join .*)", with_tokens(site.done("node", "replace", "--yes", "s3")))[1]
     assert "`volstore setup token create --role server`" in " ".join(site.problems("s1"))
     with pytest.raises(Failed, match="can't do without it"):
         host_restart.restart_in_turn(site.client(), "s2", pytest.fail)

@@ -140,8 +140,8 @@ def _command(
 SCHEDULE: http.Object[class_rows.Schedule] = http.Object(
     class_rows.Schedule, {"Every": ("every", TtlSchema()), "Keep": ("keep", TtlSchema())}
 )
-BODY: http.Object[AnyPut] = http.Object(
-    _command,
+BODY: http.Object[dict[str, Any]] = http.Object(
+    dict,
     {
         "Name": ("name", IDENTIFIER),
         "Description": ("description", NAME),
@@ -162,13 +162,15 @@ BODY: http.Object[AnyPut] = http.Object(
         "DeleteOnRemove": ("delete_on_remove", http.Boolean()),
         "SnapshotSchedule": ("schedule", http.Nullable(SCHEDULE)),
         "SnapshotParameters": ("snapshot_parameters", TEXT_MAP),
-        "KeepDeleted": ("keep_deleted", TtlSchema()),
+        "KeepDeleted": ("keep_deleted", http.Nullable(TtlSchema())),
         "BackupPause": ("backup_pause", IDENTIFIER),
-        "Protected": ("protected", http.Boolean()),
+        "Protected": ("protected", http.Nullable(http.Boolean())),
     },
     passed=("SecretKeys", "CreateIndex", "ModifyIndex", *http.REQUESTS),
 )
 
+_KEEP_DELETED = 24 * 3600 * 10**9
+"""A new class keeps its deleted volumes in the bin for so many nanoseconds, unless it says otherwise."""
 _MISSING = "missing class name"
 _DENIAL = "csi-list-volume, csi-read-volume, csi-mount-volume or csi-write-volume in a namespace that the class serves"
 
@@ -210,19 +212,28 @@ def _sees(call: http.Call, state: State, rights: Rights) -> bool:
     return bool(usable) and (row is None or any(map(row.serves, usable)))
 
 
-def _asked(call: http.Call) -> AnyPut:
-    name, command = call.path_id(_MISSING), http.read_json(call.body, BODY)
-    if command.row.name not in ("", name):
+async def _asked(call: http.Call) -> AnyPut:
+    """Make the request's command. The bin and the protection stay as they are if the body leaves them out, and a new
+    class gets a bin. The command then depends on the class as it was read, and so is refused if that has changed."""
+    name, members = call.path_id(_MISSING), http.read_json(call.body, BODY)
+    if members.pop("name", "") not in ("", name):
         raise ApiError(400, "validation: the class's name in the body is not the one in the path")
-    command = replace(command, row=replace(command.row, name=name))
     read_at = call.query.index_in("cas")
+    await call.barrier()
+    stored = call.service.registry.state.classes.get(name)
+    old = None if stored is None else class_rows.guarded(stored)
+    for field, default in (("keep_deleted", _KEEP_DELETED), ("protected", False)):
+        if members.get(field) is None:
+            members[field] = default if old is None else getattr(old, field)
+            read_at = read_at or (0 if old is None else old.modify_index)
+    command = _command(name=name, **members)
     if isinstance(command, PutPausingClass):
         return replace(command, read_at=read_at or 0)
     return PutGuardedClass(class_rows.guarded(command.row), command.keep_secrets, read_at) if read_at else command
 
 
 async def _put(call: http.Call) -> http.Reply:
-    return (await http.commit(call, _asked(call))).reply()
+    return (await http.commit(call, await _asked(call))).reply()
 
 
 class ClassPlanView(View):
@@ -235,8 +246,7 @@ class ClassPlanView(View):
 
 
 async def _plan(call: http.Call) -> http.Reply:
-    command = _asked(call)
-    await call.barrier()
+    command = await _asked(call)
     state = call.service.registry.state
     old, new = state.classes.get(command.row.name), planned(state, command)
     if isinstance(new, Refusal):

@@ -10,10 +10,10 @@ from typing import Any, NoReturn
 
 import click
 
-from volstore.cli.volumes.kept import asks, confirm, yes_option
 from volstore.cli.volumes.views import schedule_text
 from volstore.cli_common import output
 from volstore.cli_common.arguments import Group, connected, output_options, read_file, reading
+from volstore.cli_common.questions import confirm, yes_option
 from volstore.cli_common.verbs import add_list
 from volstore.client import ClientError, SyncClient, segment
 from volstore.common.text import printable
@@ -28,7 +28,7 @@ class "fast" {
   default_size = "1GiB"
   max_size     = "100GiB"
 
-  # A deleted volume stays in the bin for so long, and `volstore volume restore` brings it back.
+  # A deleted volume stays in the bin for so long, and `volstore volume restore` brings it back. "0" turns the bin off.
   keep_deleted = "24h"
 
   # Nothing deletes a volume of this class until `volstore volume unprotect` lifts that.
@@ -122,10 +122,11 @@ def init(file: str | None, as_json: bool) -> None:
 def apply(client: SyncClient, file: str, dry_run: bool, yes: bool) -> None:
     """Create or replace the classes of a FILE ("-" is stdin), in HCL or JSON.
 
-    A field that the file leaves out gets its default, so the changes to an existing class are shown. Existing volumes
-    keep their parameters, secrets, modes and mount options. The largest size, the schedule, failover, protection,
-    keep_deleted and delete_on_remove change for them, too. If the file leaves out a safeguard that the class has, such
-    as keep_deleted, the command warns. Typed by hand, it then asks first.
+    A field that the file leaves out gets its default, so the changes to an existing class are shown. But keep_deleted
+    and protected stay as they are unless the file sets them, and the command asks before it drops another safeguard
+    that the file leaves out, such as a schedule of snapshots. Existing volumes keep their parameters, secrets, modes
+    and mount options. The largest size, the schedule, failover, protection, keep_deleted and delete_on_remove change
+    for them, too.
     """
     from volstore.formats.hcl import class_file
 
@@ -137,11 +138,14 @@ def apply(client: SyncClient, file: str, dry_run: bool, yes: bool) -> None:
         output.complain(f"Warning: {warning}")
     if dry_run:
         _dry_run(client, found)
-    for given in found:
+    plans = []
+    for given in found:  # All questions come first, so that a "no" changes no class of the file.
         with output.failing(f'applying class "{given["Name"]}"'):
-            plan = _plan(client, given)
-            if _warn_of_losses(given, plan) and asks(yes):
-                confirm(f'Apply class "{given["Name"]}" all the same?', f'Class "{given["Name"]}" was not changed')
+            plans.append(plan := _plan(client, given))
+        if _warn_of_losses(given, plan):
+            confirm(f'Apply class "{given["Name"]}" all the same?', yes=yes)
+    for given, plan in zip(found, plans, strict=True):
+        with output.failing(f'applying class "{given["Name"]}"'):
             client.put(_path(given["Name"]), given)
         if plan["Old"] is not None and (changes := _changes(plan)):
             output.complain(printable(f"~ {given['Name']}: {changes}"))
@@ -168,10 +172,6 @@ def _warn_of_losses(given: dict[str, Any], plan: dict[str, Any]) -> bool:
 def _losses(given: dict[str, Any], old: dict[str, Any], new: dict[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield each such setting as a file would state it, with the result of its loss."""
     dropped = {name: value for name, value in old.items() if name not in given and value != new[name]}
-    if keep := dropped.get("KeepDeleted"):
-        yield f'keep_deleted = "{_duration(keep)}"', "a delete then destroys a volume's disk at once, without the bin"
-    if dropped.get("Protected"):
-        yield "protected = true", "its volumes can then be deleted"
     if dropped.get("Failover") == "automatic":
         yield 'failover = "automatic"', "its volumes then stay on a host that has died"
     if (pause := dropped.get("BackupPause")) and pause != NEVER_PAUSE:

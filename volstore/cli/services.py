@@ -9,13 +9,12 @@ import click
 
 from volstore.cli.attachments.standbys import MOVE_WAIT, move_service, show_standbys
 from volstore.cli.attachments.units import install, uninstall
-from volstore.cli.nodes.fences import confirm
 from volstore.cli.service_logs import logs
 from volstore.cli.service_table import COLUMNS
 from volstore.cli.volumes.overview import read_overview, show_holders
 from volstore.cli_common.arguments import Duration, Group, complete_volume, connected, output_options, reading
 from volstore.cli_common.output import Failed, Form, complain, echo, failing, fields
-from volstore.cli_common.questions import is_typed_by_hand
+from volstore.cli_common.questions import confirm, yes_option
 from volstore.cli_common.verbs import add_list
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import printable
@@ -113,25 +112,21 @@ def start(client: SyncClient, volume_id: str, detach: bool, wait: float) -> None
 @_VOLUME
 @_DETACH
 @_WAIT
+@yes_option
 @connected
-def stop(client: SyncClient, volume_id: str, detach: bool, wait: float) -> None:
+def stop(client: SyncClient, volume_id: str, detach: bool, wait: float, yes: bool) -> None:
     """Stop the service that uses VOLUME, and wait until its volumes are unmounted.
 
     No standby starts, even after a reboot, until you run `volstore service start`. Meanwhile you can revert the
     volumes, or reach their files with `volstore mount`. Backups go on.
 
-    If the service has data beside its volume, `--rm` may delete that data. So this then asks first, except in a script.
+    If the service has data beside its volume, `--rm` may delete that data. So this then asks first.
     """
-    if is_typed_by_hand():
-        _ask_about_misplaced_data(client, volume_id)
-    _change(client, volume_id, STOPPED, None if detach else wait)
-
-
-def _ask_about_misplaced_data(client: SyncClient, volume_id: str) -> None:
     with failing("reading the service"):
-        problems = client.get(_path(volume_id))["Problems"]
-    for text in (printable(one["Text"]) for one in problems if one["Kind"] == "data-misplaced"):
-        confirm(f"Warning: {text}\nWith --rm, a stop deletes that data. Stop the service?", yes=False)
+        problems = [] if yes else _service(client, volume_id, RUNNING)["Problems"]
+    for text in (one["Text"] for one in problems if one["Kind"] == "data-misplaced"):
+        confirm(f"Warning: {text}\nWith --rm, a stop deletes that data. Stop the service?", yes=yes)
+    _change(client, volume_id, STOPPED, None if detach else wait)
 
 
 @service.command(

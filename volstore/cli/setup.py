@@ -12,7 +12,6 @@ import shlex
 import socket
 import sys
 from collections.abc import Collection
-from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -24,6 +23,7 @@ from volstore.cli_common.arguments import Duration, Group, connected, output_opt
 from volstore.cli_common.drawn_secrets import with_new_secret
 from volstore.cli_common.output import Failed, Form, NotFound, complain, echo, failing, table
 from volstore.cli_common.paging import Paging, choice_options
+from volstore.cli_common.questions import confirm, yes_option
 from volstore.cli_common.setup_options import SetupOptions
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import bare_token
@@ -179,7 +179,7 @@ def node(
 
 
 @setup.command(examples=["volstore setup remove --dry-run", "volstore setup remove"])
-@click.option("-y", "--yes", is_flag=True, help="Don't ask. Without a terminal, this must be given.")
+@yes_option
 @click.option("--force", is_flag=True, help="Go on if no server answers, or if nodes still need this last server.")
 @_directory
 @click.option("--dry-run", is_flag=True, help="Say what it would stop and delete, and do nothing.")
@@ -205,7 +205,7 @@ def remove(yes: bool, force: bool, directory: Path | None, dry_run: bool) -> Non
                 echo(f"Would {step.words}")
             if dry_run:
                 return
-            _confirm_removal()
+            confirm("Do all this?", yes=yes)
             removal.refuse_while_mounted()  # A volume may have been mounted while the question was open.
         for step in steps:
             echo(step.words[0].upper() + step.words[1:])
@@ -239,15 +239,6 @@ def _for_other_machines(names: Collection[str]) -> str:
             for value in given if option.multiple else [given]:
                 words += [option.opts[0]] if value is True else [option.opts[0], str(value)]
     return shlex.join(words)
-
-
-def _confirm_removal() -> None:
-    if not sys.stdin.isatty():
-        raise Failed("Error: there is no terminal on which to ask, so nothing was changed: give --yes")
-    with suppress(click.Abort):  # The end of the input counts as "no".
-        if click.confirm("Do all this?", err=True):
-            return
-    raise Failed("Nothing was changed")
 
 
 def _from_stdin() -> str:

@@ -1,16 +1,23 @@
-"""Decides whether a command may ask for confirmation.
+"""Asks for confirmation.
 
-A script that somebody starts from a terminal hands that terminal on to its commands. A command that empties the bin,
-restores the registry or fences a host asks there too (`has_terminal`), so that the user of a runbook can say no. The
-other commands ask only if they were typed (`is_typed_by_hand`), because existing scripts call them without --yes.
+A missing terminal is no consent. So a command that drops a safeguard, or destroys more than it names, calls `confirm`,
+and a script must give it --yes. A command that destroys only what it names asks merely to catch a person's slip, and so
+calls `confirm_if_typed`.
 """
 
 from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
+
+import click
+
+from volstore.cli_common.output import Failed
+from volstore.common.text import printable
 
 _RUN_AS_ANOTHER_USER = ("sudo", "doas")
 
@@ -27,6 +34,29 @@ def _process(id: int) -> _Process:
     head, _, tail = Path(f"/proc/{id}/stat").read_text(errors="replace").rpartition(")")
     _, parent, group, *_ = tail.split()
     return _Process(id, head.partition("(")[2], int(parent), int(group))
+
+
+yes_option = click.option("-y", "--yes", is_flag=True, help="Agree without a question, as a script must.")
+if_typed_option = click.option("-y", "--yes", is_flag=True, help="Don't ask. A script is never asked.")
+
+
+def confirm(question: str, *, yes: bool) -> None:
+    """Raise Failed unless the user has given --yes, or answers yes on a terminal."""
+    if yes:
+        return
+    question = "\n".join(map(printable, question.splitlines()))
+    if not has_terminal():
+        raise Failed(f"{question}\nError: there is no terminal on which to ask, so nothing was changed: give --yes")
+    with suppress(click.Abort):  # The end of the input counts as "no".
+        if click.confirm(question, err=True):
+            return
+    raise Failed("Nothing was changed")
+
+
+def confirm_if_typed(question: Callable[[], str], *, yes: bool) -> None:
+    """As `confirm`, but a script isn't asked. `question` is called only for a person, and "" asks nothing."""
+    if not yes and is_typed_by_hand() and (text := question()):
+        confirm(text, yes=False)
 
 
 def has_terminal() -> bool:

@@ -352,8 +352,9 @@ async def test_the_only_voter_has_no_plan(node: InProcessRegistry, cli: Cli) -> 
 async def test_the_leader_hands_over_and_is_restarted_last(server: RecordedServer, cli: Cli) -> None:
     host, port = server.url.removeprefix("http://").split(":")
     tags = {"http_addr": host, "http_port": port, "region": "global"}
-    known = [{"Name": f"{name}.global", "Tags": tags} for name in ("s1", "s3")]  # of s2, only the log has an address
-    server.will_answer("GET", "/v1/agent/members", json={"Members": known})
+    known = [{"Name": f"{name}.global", "Status": "alive", "Tags": tags} for name in ("s1", "s3")]
+    for _ in range(2):  # Of s2, only the log has an address.
+        server.will_answer("GET", "/v1/agent/members", json={"Members": known})
     peers = [{"server": {"name": name, "voter": True, "raft_address": f"{host}:1"}} for name in ("s1", "s2", "s3")]
     well = {"fault": "", "caught_up": True, "peers": peers}
     # The plan; before s2; s2 hasn't stopped yet; before s3; before s1; at the end.
@@ -365,7 +366,7 @@ async def test_the_leader_hands_over_and_is_restarted_last(server: RecordedServe
     result = await cli("operator", "restart-plan", "--run", "echo $NODE $HOST >> restarted")
     assert (result.code, result.stderr) == (0, "")
     assert read("restarted") == "".join(f"{name} {host}\n" for name in ("s2", "s3", "s1"))
-    assert [method for method, _ in server.requests] == [*["GET"] * 6, "PUT", "GET"]
+    assert [method for method, _ in server.requests] == [*["GET"] * 7, "PUT", "GET"]
 
 
 @pytest.mark.slow

@@ -22,7 +22,7 @@ async def cluster(monkeypatch):
         async with Agent(api).running() as running:
             running.driver = await running.runs("p")
             plain = {"PluginID": "p", "DefaultSize": 2**20, "Secrets": {"key": "hush"}, "Owner": "999"}
-            assert (await running.admin("PUT", "/v1/class/plain", plain))[0] == 200
+            assert (await running.admin("PUT", "/v1/class/plain", plain | {"KeepDeleted": "0"}))[0] == 200
             assert (await running.admin("PUT", "/v1/class/fast", plain | {"KeepDeleted": "24h"}))[0] == 200
             yield running
 

@@ -28,7 +28,7 @@ async def test_thinning_bandwidth_and_excluded_paths(run, cluster):
     assert (cluster.restic.given[-1].exclude, cluster.restic.given[-1].bandwidth) == (("/cache", "*.tmp"), 5 << 20)
     assert "Bandwidth" not in await run("backup schedule --bandwidth 0")
     assert "cache" not in await run("backup schedule db --exclude=")
-    assert "SFTP isn't offered" in await run("backup setup sftp:me@nas:/x", code=1)
+    assert "SFTP isn't offered" in await run("backup setup --yes sftp:me@nas:/x", code=1)
 
 
 async def test_the_printed_command_accepts_a_loss(run, cluster):
@@ -81,4 +81,4 @@ async def test_the_end_of_a_rehearsal_and_the_removal_of_a_target_say_what_is_no
     for warns in (True, False):
         done = await cli("volume", "backup", "setup", "/backups", "--read-write")
         assert ("protection and failover back" in done.stderr) == warns
-    assert "won't get this target's password" in (await cli("volume", "backup", "setup", "--remove")).stderr
+    assert "won't get this target's password" in (await cli("volume", "backup", "setup", "--remove", "--yes")).stderr

@@ -86,7 +86,7 @@ async def test_schedules_and_the_pause(password, run, cli, cluster):
     assert "schedule --pause 10s" in (await cli("volume", "backup", "create", "db")).stderr
     assert (await cli("volume", "create", "copy", "--from-backup", "db")).stderr.count("may be damaged") == 1
     assert (
-        await cli("class", "apply", "-", stdin=b'class "fast" {\nplugin_id = "p"\nbackup_pause = "9s"\n}')
+        await cli("class", "apply", "--yes", "-", stdin=b'class "fast" {\nplugin_id = "p"\nbackup_pause = "9s"\n}')
     ).code == 0
     await run("backup create db")
     assert cluster.restic.given[-1].pause_seconds == 9
@@ -273,9 +273,10 @@ async def test_the_warning_about_the_newest_backup_names_the_last_sound_backup(p
 async def test_leaving_a_target_is_asked_and_can_be_undone(password, run, cli, cluster, monkeypatch):
     await run("backup create db")
     before = await run("backup list --json")
-    way_back = (await cli("volume", "backup", "setup", "/slip")).stderr.splitlines()[0]
+    way_back = (await cli("volume", "backup", "setup", "--yes", "/slip")).stderr.splitlines()[0]
     await run(way_back.partition("volstore volume ")[2])
-    monkeypatch.setattr("volstore.cli.volumes.kept.is_typed_by_hand", lambda: True)
+    assert "give --yes" in await run("backup setup /other", code=1)
+    monkeypatch.setattr("volstore.cli_common.questions.has_terminal", lambda: True)
     assert "has 1 backup(s)" in await run("backup setup /other", stdin="n\n", code=1)
     assert (await run("backup list --json"), "/other" in cluster.restic.places) == (before, False)
 

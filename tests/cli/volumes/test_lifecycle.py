@@ -50,7 +50,7 @@ async def agent(monkeypatch):
         monkeypatch.setenv("VOLSTORE_TOKEN", MANAGEMENT)
         async with Agent(api).running() as running:
             running.driver = await running.runs("p")
-            await running.admin("PUT", "/v1/class/fast", FAST)
+            await running.admin("PUT", "/v1/class/fast", FAST | {"KeepDeleted": "0"})
             yield running
 
 

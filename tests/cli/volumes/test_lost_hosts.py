@@ -14,9 +14,10 @@ from tests.core.attachments.helpers import report
 from tests.core.replicas import troubles
 from tests.core.replicas.cluster import DISK, KEY, ask, host, pair, refusal, sees
 from tests.core.replicas.saving import Saving
+from tests.pasted import agreed
 from volstore.api.operator.causes import causes_of
 from volstore.api.operator.health import SERVER
-from volstore.cli.nodes import fences, replacement
+from volstore.cli.nodes import replacement
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.attachments.problems import of_mounts
 from volstore.core.backups.commands import NoteRecovery
@@ -55,7 +56,7 @@ class Owner:
         assert not re.search("volume delete|deregister|bin empty|empty the bin", status)
         (line,) = set(re.findall(rf"volstore ({verb}(?: -[^`\n]*)?)", status))
         self.typed.append(line)
-        typing = asyncio.ensure_future(self._cli(*shlex.split(line)))
+        typing = asyncio.ensure_future(self._cli(*shlex.split(agreed(line))))
         while not (await asyncio.wait([typing], timeout=0.02))[0]:
             self._let_hosts_work()
         assert typing.result().code == 0, typing.result()
@@ -186,7 +187,7 @@ async def test_after_a_recovery_the_surviving_copy_is_used_and_no_backup(owner, 
 @pytest.mark.parametrize(("names", "why"), [("a x", "is called x"), ("a b", "node b is up"), ("a", "Nothing was")])
 async def test_a_wrong_name_a_living_host_or_a_no_changes_nothing(owner, cli, monkeypatch, names, why):
     monkeypatch.setattr(replacement, "_DOWN_SECONDS", 0)
-    monkeypatch.setattr(fences, "has_terminal", lambda: True)
+    monkeypatch.setattr("volstore.cli_common.questions.has_terminal", lambda: True)
     owner.loses("a")
     before = owner.machine.state.index
     result = await cli("node", "replace", *names.split(), stdin=b"n\n")

@@ -15,7 +15,8 @@ __all__ = ["quiet_log"]
 def by_hand(monkeypatch):
     def begin():
         for name in ("has_terminal", "is_typed_by_hand"):
-            monkeypatch.setattr(f"volstore.cli.volumes.kept.{name}", lambda: True)
+            monkeypatch.setattr(f"volstore.cli_common.questions.{name}", lambda: True)
+        monkeypatch.setattr("volstore.cli.volumes.kept.has_terminal", lambda: True)
 
     return begin
 
@@ -116,7 +117,7 @@ async def test_a_file_from_before_a_revert_is_outdated(run, cli, is_destroyed):
     await run("revert db monday")
     assert 'present data is on "pid-3"' in await run("register -", stdin=file, code=1)
     if is_destroyed:
-        await run("bin empty")
+        await run("bin empty --yes")
     refused = await cli("volume", "apply", "-", stdin=file.encode())
     assert (refused.code, "deregister" in refused.stdout + refused.stderr) == (1, False)
     assert 'present data is on "pid-3"' in refused.stderr
@@ -140,7 +141,7 @@ async def test_a_failed_delete_may_have_taken_files(run, cli, cluster):
     await run("create db --class fast")
     await run("delete db")
     cluster.faults["DeleteVolume"] = ("FAILED_PRECONDITION", "a file is append-only", False)
-    await run("bin empty", code=1)
+    await run("bin empty --yes", code=1)
     assert "files may be missing" in await run("bin list")
     assert "files may be missing" in (await cli("volume", "restore", "db")).stderr
 
@@ -187,9 +188,10 @@ async def test_a_volume_goes_forward_again_after_its_former_disk_was_looked_at(r
     assert (forward.code, "earlier disk" in forward.stderr) == (0, True)
 
 
-@pytest.mark.parametrize("words", ["db", "", "--yes db"])
+@pytest.mark.parametrize("words", ["db", ""])
 async def test_several_disks_are_listed_before_they_are_destroyed(run, cli, cluster, words):
     await deleted_twice(run)
-    emptied = await cli("volume", "bin", "empty", *words.split())
+    assert ("give --yes" in await run(f"bin empty {words}", code=1), len(cluster.driver.disks)) == (True, 2)
+    emptied = await cli("volume", "bin", "empty", "--yes", *words.split())
     assert [line.split()[:2] for line in emptied.stderr.splitlines()[2:4]] == [["db", "pid-1"], ["db", "pid-2"]]
     assert (emptied.code, cluster.driver.disks) == (0, {})

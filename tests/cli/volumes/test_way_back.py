@@ -28,7 +28,8 @@ async def test_a_delete_is_undone_from_the_bin_until_that_is_emptied(run, cli, c
     assert (await history(cluster))[-2:] == ["deleted into the bin", "restored"]
     assert (await cluster.admin("DELETE", "/v1/volume/csi/db/delete"))[0] == 200  # as Nomad's clients do
     assert "it has no volume other" in await run("bin empty db other", code=1)
-    assert await run("bin empty") == 'Destroyed disk pid-1 of volume "db"\n'
+    assert "give --yes" in await run("bin empty", code=1)
+    assert await run("bin empty --yes") == 'Destroyed disk pid-1 of volume "db"\n'
     assert (cluster.driver.disks, json.loads(await run("bin list --json"))) == ({}, [])
     assert "only a snapshot of it" in await run("restore db", code=1)
 
@@ -110,7 +111,8 @@ async def test_snapshots_of_an_unknown_plugin_need_a_word(run, cluster):
 @pytest.mark.parametrize(("more", "answer", "code"), [("", "n\n", 1), ("", "", 1), ("", "y\n", 0), ("--yes", "", 0)])
 async def test_a_delete_asks_on_a_terminal(run, cluster, monkeypatch, more, answer, code):
     await run("create db --class plain")
-    monkeypatch.setattr("volstore.cli.volumes.kept.is_typed_by_hand", lambda: True)
+    for name in ("has_terminal", "is_typed_by_hand"):
+        monkeypatch.setattr(f"volstore.cli_common.questions.{name}", lambda: True)
     said = await run(f"delete db {more}", stdin=answer, code=code)
     assert (len(cluster.driver.disks), "destroyed for good" in said) == (code, code == 1)
 
@@ -167,10 +169,9 @@ async def test_what_a_deleted_namespace_has_left_is_for_management_alone(run, cl
 
 
 async def test_class_apply_shows_what_a_file_leaves_out(cli, cluster):
-    file = b'class "fast" {\n plugin_id = "p"\n default_size = "1MiB"\n owner = "999"\n secrets { key = "new" }\n}'
-    change = '~ fast: KeepDeleted "24h0m0s" → nothing, Secrets changed\n'
+    file = b'class "fast" {\n plugin_id = "p"\n default_size = "1MiB"\n secrets { key = "new" }\n}'
+    change = '~ fast: Owner "999" → nothing, Secrets changed\n'
     planned = await cli("class", "apply", "--dry-run", "-", stdin=file)
     assert (planned.code, planned.stdout) == (2, f"{change}1 to create or change; nothing was changed\n")
-    assert 'loses keep_deleted = "24h", which the file leaves out: a delete then destroys' in planned.stderr
     assert (await cli("class", "apply", "-", stdin=file)).stderr == planned.stderr + change
     assert (await cli("class", "apply", "--dry-run", "-", stdin=file)).code == 0

@@ -3,6 +3,7 @@
 import re
 
 from tests.machines.pools import FILE
+from tests.pasted import agreed
 from volstore.protocol.phrases import WENT_BACK
 
 _DOES_NOT_APPLY = re.compile(
@@ -36,7 +37,7 @@ def follow(site, problem):
     for command, name in (commands := commands_in(text)):
         assert "blkdiscard" not in command or site.has_bad_sector, f"No sector is bad, but {text}"
         place = site if _FOR_SERVERS.match(command) else site.hosts[name or _host_of(site, problem)]
-        done = place.run(typed := _with_size(site, command))
+        done = place.run(typed := agreed(_with_size(site, command)))
         site.say(f"    typed: {typed}" + (f": {done.stdout.strip()}" if done.returncode else ""))
     return bool(commands)
 

@@ -93,9 +93,9 @@ def _dies_for_good(site, host):
     site.use_token_of(survivor)
     survivor.sh(SAVE_IMAGES)
     _lose_root_disk(site, host, FAULTS["dies"])
-    joining = re.search(r"volstore setup server --join .*", with_tokens(site.sh(f"volstore node replace {host.name}")))[
-        0
-    ]
+    joining = re.search(
+        r"volstore setup server --join .*", with_tokens(site.sh(f"volstore node replace --yes {host.name}"))
+    )[0]
     host.root_disk.erase()
     host.own_disk.erase()
     prepare_host(host, package.of_checkout())

@@ -201,7 +201,7 @@ def test_remove_deletes_only_what_a_class_allows_and_nobody_uses(fleet):
     host, other = node(fleet), node(fleet, "h2")
     docker, podman = Engine(host), Engine(other, "podman")
     put_class(fleet, "kept")
-    put_class(fleet, "scratch", DeleteOnRemove=True)
+    put_class(fleet, "scratch", DeleteOnRemove=True, KeepDeleted="0")
     fleet.volume()
     for name in ("kept", "scratch"):
         assert docker.create(name, **{"class": name}) == {}
@@ -245,7 +245,7 @@ def test_with_access_control_a_nodes_own_policy_is_enough(tmp_path):
         host.ready()
         docker = Engine(host)
         fleet.volume()
-        put_class(fleet, "scratch", DeleteOnRemove=True)
+        put_class(fleet, "scratch", DeleteOnRemove=True, KeepDeleted="0")
         assert docker.names() == []
         assert "Permission denied" in docker.create("db2")["Err"]
 

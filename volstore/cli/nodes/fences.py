@@ -13,7 +13,7 @@ import click
 from volstore.cli.nodes.drain import whole_node_id
 from volstore.cli_common.arguments import SingleDash, connected
 from volstore.cli_common.output import Failed, complain, echo, failing
-from volstore.cli_common.questions import has_terminal
+from volstore.cli_common.questions import confirm, confirm_if_typed, yes_option
 from volstore.client import SyncClient, segment
 from volstore.common.text import command_line
 
@@ -40,7 +40,7 @@ _UNLESS_REPLICATED = "Only a host whose volumes are all replicated may still run
 @click.option("--force", is_flag=True, help="Also while its agent is heard.")
 @click.option("--power-off", is_flag=True, help="Have its fence device switch it off, and wait for the proof.")
 @click.option("--off", is_flag=True, help="End the fence: let it have volumes again.")
-@click.option("--yes", is_flag=True, help="Don't ask. Without a terminal, nothing is asked anyway.")
+@yes_option
 @connected
 def fence(client: SyncClient, node_id: str, reason: str, force: bool, power_off: bool, off: bool, yes: bool) -> None:
     """Declare that a node's machine is OFF: others may have its volumes at once.
@@ -64,20 +64,14 @@ def fence(client: SyncClient, node_id: str, reason: str, force: bool, power_off:
             client.request("DELETE", f"{path}/fence", {})
             echo(f"Node {node} may have volumes again")
         elif power_off:
-            confirm(f"This cuts the power of node {node}, with all that runs on it. Go on?", yes)
+            confirm_if_typed(lambda: f"This cuts the power of node {node}, with all that runs on it. Go on?", yes=yes)
             echo(f"Node {node} is fenced: {_switch_off(client, f'{path}/power-off', reason)}")
         else:
             warning = f"{MUST_BE_RESET} {_UNLESS_REPLICATED}" if force else MUST_BE_RESET
-            confirm(f"{warning}\nIs that certain for node {node}?", yes)
+            confirm(f"{warning}\nIs that certain for node {node}?", yes=yes)
             client.put(f"{path}/fence", {"Reason": reason, "Force": force})
             echo(f"Node {node} is fenced: its volumes are free for others")
             complain(f"{warning} After its next boot: {command_line('node fence --off', node_id)}")
-
-
-def confirm(question: str, yes: bool) -> None:
-    """Ask the user if there is a terminal, and raise Failed if they decline."""
-    if not yes and has_terminal() and not click.confirm(question, err=True):
-        raise Failed("Nothing was changed")
 
 
 def _switch_off(client: SyncClient, path: str, reason: str) -> str:

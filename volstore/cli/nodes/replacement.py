@@ -13,11 +13,12 @@ from dataclasses import dataclass
 import click
 
 from volstore.cli.nodes import removal, successors
-from volstore.cli.nodes.fences import MUST_BE_RESET, confirm
+from volstore.cli.nodes.fences import MUST_BE_RESET
 from volstore.cli.volumes import copy_states
 from volstore.cli_common.arguments import SingleDash, connected
 from volstore.cli_common.drawn_secrets import invitation, with_new_secret
 from volstore.cli_common.output import Failed, NotFound, complain, echo, failing
+from volstore.cli_common.questions import confirm, yes_option
 from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.common.text import printable
 from volstore.protocol.join_token import TTLS
@@ -52,7 +53,7 @@ class _Host:
 )
 @click.argument("names", metavar="HOST...", nargs=-1, required=True)
 @click.option("--hosts-checked", is_flag=True, help="After a recovery: also do `volstore node hosts-checked`.")
-@click.option("--yes", is_flag=True, help="Don't ask. Without a terminal, nothing is asked anyway.")
+@yes_option
 @connected
 def replace(client: SyncClient, names: tuple[str, ...], hosts_checked: bool, yes: bool) -> None:
     """Retire hosts that are OFF and gone for good, and print the lines by which fresh hosts join under their names.
@@ -80,7 +81,7 @@ def replace(client: SyncClient, names: tuple[str, ...], hosts_checked: bool, yes
         fresh = {host: _successor(client, host) for host in hosts}
         for host in (host for host in hosts if fresh[host].has_fence_device):
             complain(f"Warning: this drops the fence device of {host.name}, with its options and passwords")
-        confirm(f"{MUST_BE_RESET}\nIs that certain for {' and '.join(host.name for host in hosts)}?", yes)
+        confirm(f"{MUST_BE_RESET}\nIs that certain for {' and '.join(host.name for host in hosts)}?", yes=yes)
         for host in hosts:  # A detach may wait for another of these hosts, so all are fenced first.
             _fence(client, host)
         if hosts_checked:

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Any
 
 import click
 
 from volstore.cli_common.arguments import Group, connected, output_options, reading
-from volstore.cli_common.output import Failed, Form, complain, echo, failing, fields, table
+from volstore.cli_common.output import Form, complain, echo, failing, fields, table
 from volstore.cli_common.paging import Paging, choice_options
-from volstore.cli_common.questions import is_typed_by_hand
+from volstore.cli_common.questions import confirm, yes_option
 from volstore.client import SyncClient
 
 _PATH = "/v1/operator/failover"
@@ -36,13 +35,13 @@ def pause(client: SyncClient, reason: str) -> None:
 
 
 @failover.command(examples=["volstore operator failover resume"])
-@click.option("-y", "--yes", is_flag=True, help="Don't ask on a terminal.")
+@yes_option
 @connected
 def resume(client: SyncClient, yes: bool) -> None:
     """Allow automatic failover again, with fence devices and of replicated volumes.
 
     After a restore, this also lets schedules prune, the bin expire and clean-ups run. The command first lists what they
-    will destroy, and asks if you have typed it by hand.
+    will destroy, and asks if there is any such thing.
 
     This also lifts the limit on fences in a row for those so far, and ends the time to boot after a cold start.
     """
@@ -54,18 +53,11 @@ def resume(client: SyncClient, yes: bool) -> None:
             complain(f"* {entry['Kind']} {entry['Name']} of volume {_volume(entry)}: {entry['Why']}")
         if more := deletes["Count"] - len(deletes["Listed"]):
             complain(f"* {more} disks or snapshots that aren't listed here")
-        if not yes and is_typed_by_hand():
-            _ask()
+        complain("To keep them, change their schedules, or run volstore volume restore.")
+        confirm("Resume, and let them be destroyed?", yes=yes)
     with failing("resuming failover"):
         client.put(_PATH, {"Paused": False})
     echo("Failover is active")
-
-
-def _ask() -> None:
-    with suppress(click.Abort):  # The end of the input counts as "no".
-        if click.confirm("Resume, and let them be destroyed?", err=True):
-            return
-    raise Failed("Nothing was changed. To keep them, change their schedules, or run volstore volume restore")
 
 
 def _volume(entry: dict[str, Any]) -> str:

@@ -191,7 +191,7 @@ def restart_plan(client: SyncClient, run: str | None, timeout: float) -> None:
             raise Failed(f"Error: {why}")
         members = members_of(client)
         found = client.get("/v1/operator/health")
-        volumes = copy_states.replicated_volumes(client)
+        volumes = copy_states.replicated_volumes(client) if client.of_volstore else []
     order = in_restart_order([server["Name"] for server in found["Nodes"]], _leader(found))
     # The HTTP address of a member that is away may be unknown, so its host is first taken from its Raft address.
     hosts = {server["name"]: host_and_port(server["raft_address"])[0] for server in _servers(found)}

@@ -11,11 +11,11 @@ from typing import Any, TypeVar
 import click
 
 from volstore.cli.volumes.backup_secrets import read_password, read_secrets
-from volstore.cli.volumes.kept import asks, confirm, yes_option
 from volstore.cli.volumes.operations import begin, detach_option, follow, wait_for
 from volstore.cli_common import arguments
 from volstore.cli_common.output import Failed, Form, ago, complain, echo, failing, fields, table
 from volstore.cli_common.paging import Paging, list_options
+from volstore.cli_common.questions import confirm, confirm_if_typed, if_typed_option, yes_option
 from volstore.client import HttpError, OperationFailed, SyncClient, segment
 from volstore.common.text import bytes_text, command_line
 from volstore.common.units import format_duration, parse_duration
@@ -304,7 +304,7 @@ def setup(
     TARGET is s3:https://HOST/BUCKET, rest:https://HOST/PATH, or a folder that all nodes share. The nodes need restic
     0.18 or later. If the target has backups already, give its password, and `list` shows them.
 
-    Run this again to print the password again, to change the secrets, or to read the list anew. Typed by hand, it asks
+    Run this again to print the password again, to change the secrets, or to read the list anew. It asks
     before it leaves a target that has backups, and a setup of the former target undoes that. A new target keeps the
     password, unless the former target was only read. With --new, it gets the password that you give, or else a
     password of its own if others share the former password. It needs a management token.
@@ -322,8 +322,8 @@ def setup(
     with failing("setting up backups"):
         if (old := _target_if_any(client)) is None:
             at = at or "02:00"
-        elif old["Target"] != target.rstrip("/") and asks(yes) and (count := len(client.get(_BACKUPS))):
-            confirm(f"The present target {old['Target']} has {count} backup(s). Leave it for {target}?")
+        elif old["Target"] != target.rstrip("/") and (count := len(client.get(_BACKUPS))):
+            confirm(f"The present target {old['Target']} has {count} backup(s). Leave it for {target}?", yes=yes)
         old_password = "" if old is None else client.get(f"{_BACKUPS}/password")["Password"]
         body = {"Target": target, "Secrets": secrets, "New": is_new, **_timing(every, keep, at)}
         body |= {} if read_only is None else {"ReadOnly": read_only}
@@ -394,8 +394,7 @@ def _target_if_any(client: SyncClient) -> Row | None:
 def _remove(client: SyncClient, yes: bool) -> None:
     with failing("removing the backup target"):
         old, count = client.get(_TARGET), len(client.get(_BACKUPS))
-        if asks(yes):
-            confirm(f"Stop all backups of the namespace, and forget the password of its {count} backup(s)?")
+        confirm(f"Stop all backups of the namespace, and forget the password of its {count} backup(s)?", yes=yes)
         client.delete(_TARGET)
     complain("Warning: a new target won't get this target's password, so store the password that its setup prints.")
     if count:
@@ -515,7 +514,7 @@ def check(client: SyncClient, volume_id: str, detach: bool) -> None:
 @click.option("--damaged", is_flag=True, help="All damaged backups of VOLUME.")
 @click.option("--cluster", metavar="NAME", default="", help="Those that `list` shows for this other cluster instead.")
 @click.option("--vanished", is_flag=True, help="Delete nothing, and end health's report about vanished backups.")
-@yes_option
+@if_typed_option
 @detach_option
 @arguments.connected
 def delete(
@@ -550,8 +549,7 @@ def delete(
     what = f"backup {name}" if which else f'all {"damaged " * damaged}backups of {whose} "{volume_id}"'
     what += "" if which else f" that {f'cluster {cluster}' if cluster else 'this cluster'} has made"
     with failing("deleting backups"):
-        if asks(yes):
-            confirm(f"Delete {what}{_of_other_cluster(client, volume_id, which)} for good?")
+        confirm_if_typed(lambda: f"Delete {what}{_of_other_cluster(client, volume_id, which)} for good?", yes=yes)
         parameters = {"backup": which, "all": "true" * is_all, "earlier": "true" * earlier, "damaged": "true" * damaged}
         parameters["cluster"] = cluster
         if follow(client, begin(client, "DELETE", _path(volume_id), parameters), detach=detach):

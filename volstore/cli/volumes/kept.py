@@ -20,17 +20,14 @@ from volstore.cli.volumes.waits import once_unmounted
 from volstore.cli_common.arguments import Group, SingleDash, complete_volume, connected, output_options, reading
 from volstore.cli_common.output import Failed, Form, complain, echo, failing
 from volstore.cli_common.paging import Paging, choice_options
-from volstore.cli_common.questions import has_terminal, is_typed_by_hand
+from volstore.cli_common.questions import confirm, has_terminal, yes_option
 from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.client.exchange import WARNING
-from volstore.common.text import printable
 
 _ID = click.argument("volume_id", metavar="ID")
 _EMPTY = "The bin is empty"
 _IDS = click.argument("volume_ids", metavar="ID…", nargs=-1, required=True)
 _DISK = click.option("--disk", metavar="EXTERNAL-ID", default="", help="Which disk, if several have had this ID.")
-_YES = click.option("-y", "--yes", is_flag=True, help="Don't ask. Without a terminal, nothing is asked anyway.")
-yes_option = click.option("-y", "--yes", is_flag=True, help="Don't ask. A script is never asked.")
 despite_snapshots_option = click.option(
     "--despite-snapshots", is_flag=True, help="Also if the plugin may destroy the disk's snapshots with it."
 )
@@ -40,22 +37,6 @@ def _path(volume_id: str, rest: str) -> str:
     if not volume_id:
         raise click.UsageError("ID is empty")
     return f"/v1/volume/csi/{segment(volume_id)}/{rest}"
-
-
-def asks(yes: bool) -> bool:
-    """Tell whether to ask for confirmation. Only a person who has typed the command is asked, so that scripts don't
-    hang."""
-    return not yes and is_typed_by_hand()
-
-
-def confirm(question: str, otherwise: str = "Nothing was changed") -> None:
-    """Ask the question, and raise Failed with the text `otherwise` unless the answer is yes."""
-    try:
-        is_sure = click.confirm(printable(question), err=True)
-    except click.Abort:
-        is_sure = False
-    if not is_sure:
-        raise Failed(otherwise)
 
 
 def tell_of_bin(client: SyncClient, volume_id: str) -> None:
@@ -219,7 +200,7 @@ def list_bin(client: SyncClient, paging: Paging, volume_id: str, kept: bool, for
 @click.option("--kept", is_flag=True, help="Also destroy the disks of kept volumes.")
 @despite_snapshots_option
 @secret_option
-@_YES
+@yes_option
 @connected
 def empty(
     client: SyncClient,
@@ -231,7 +212,8 @@ def empty(
     yes: bool,
 ) -> None:
     """Destroy the disks of deleted volumes now, for good: all disks of these IDs, or all of the namespace. Kept volumes
-    stay, unless you give --kept. Several disks are listed first, and on a terminal the command asks.
+    stay, unless you give --kept. The command lists the disks, and asks first. A script needs --yes unless it names each
+    disk, by its ID or with --disk.
 
     A disk that can't be destroyed stops no other; the exit code is 1 then. The exit code is also 1 if you name a kept
     volume without --kept, because its data stays.
@@ -249,13 +231,15 @@ def empty(
     if spared := [row for row in rows if not (kept or row["InBin"])]:
         complain(f"{len(spared)} kept disk(s) stay, those of {_names(spared)}: only --kept destroys them")
     rows = [row for row in rows if kept or row["InBin"]]
-    must_ask = bool(rows) and not yes and has_terminal()
+    is_ambiguous = len({(row["Namespace"], row["ID"]) for row in rows}) < len(rows)
+    is_each_named = bool(volume_ids or disk) and not is_ambiguous
+    must_ask = bool(rows) and not yes and (has_terminal() or not is_each_named)
     if must_ask or len(rows) > 1:
         bin_table.show_choice("These disks are to be destroyed:", rows)
-    if volume_ids and len({(row["Namespace"], row["ID"]) for row in rows}) < len(rows):
+    if volume_ids and is_ambiguous:
         complain("Several disks have had the same ID, and all are meant unless --disk chooses one.")
     if must_ask:
-        confirm(f"Destroy {len(rows)} disk(s) for good, those of {_names(rows)}?")
+        confirm(f"Destroy {len(rows)} disk(s) for good, those of {_names(rows)}?", yes=yes)
     if failures := _destroy_all(client, rows, secrets, despite_snapshots=despite_snapshots):
         raise Failed(f"{failures} disk(s) are still in the bin")
     if untouched := sorted(set(volume_ids) - {row["ID"] for row in rows}):

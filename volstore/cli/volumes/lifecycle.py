@@ -13,13 +13,14 @@ from volstore.cli.volumes import backups, from_backup, overview
 from volstore.cli.volumes.bin_table import kept_volumes
 from volstore.cli.volumes.facts import facts_if_known
 from volstore.cli.volumes.inconsistent import warn_of_volume
-from volstore.cli.volumes.kept import asks, confirm, despite_snapshots_option, tell_of_bin
+from volstore.cli.volumes.kept import despite_snapshots_option, tell_of_bin
 from volstore.cli.volumes.operations import begin, detach_option, follow, operation_table, secret_option, wait_for
 from volstore.cli.volumes.snapshots import OURS, find_snapshot, schedule_fields, snapshot_table, volume_of
 from volstore.cli.volumes.views import show_volume
 from volstore.cli.volumes.waits import once_unmounted, read_disk, why_not_grown
 from volstore.cli_common.arguments import SingleDash, Size, complete_volume, connected, read_file
 from volstore.cli_common.output import Failed, bytes_text, complain, echo, failing, fields
+from volstore.cli_common.questions import confirm_if_typed
 from volstore.cli_common.short_ids import id_if_named
 from volstore.client import ClientError, HttpError, OperationFailed, SyncClient, segment
 from volstore.common.text import command_line
@@ -248,8 +249,8 @@ def expand(client: SyncClient, volume_id: str, size: int, current_size: int | No
 @detach_option
 @connected
 def delete(client: SyncClient, volume_ids: tuple[str, ...], **options: Any) -> int:
-    """Delete a volume and its disk. If its class has keep_deleted, `volume restore` brings it back for so long;
-    otherwise it is gone for good. Typed by hand, this asks first. To keep the disk, use `deregister`.
+    """Delete a volume and its disk. `volume restore` brings it back for as long as its class's keep_deleted says;
+    without a bin, it is gone for good. Typed by hand, this asks first. To keep the disk, use `deregister`.
 
     It is refused while the volume is in use or protected. Its snapshots stay, but some plugins destroy them with the
     disk: unless the plugin is known to keep them, a volume with snapshots needs --despite-snapshots.
@@ -283,16 +284,14 @@ def _delete(
     if (kind or _kind_of(client, volume_id)) == "host":
         if secrets or detach or despite_snapshots:
             raise click.UsageError("--secret, --detach and --despite-snapshots are for CSI volumes")
-        if asks(yes):
-            confirm(f'Delete the host volume "{volume_id}"?')
+        confirm_if_typed(lambda: f'Delete the host volume "{volume_id}"?', yes=yes)
         volume_id = delete_host_volume(client, volume_id, force=force)
     elif force:
         forget = command_line("volume deregister --force", volume_id)
         raise click.UsageError(f"--force is for host volumes; to forget a CSI volume and keep its disk: {forget}")
     else:
         with failing("deleting volume"):
-            if asks(yes):
-                _confirm_delete(client, volume_id)
+            confirm_if_typed(lambda: _question_of_delete(client, volume_id), yes=yes)
             parameters = {"despite_snapshots": "true" * despite_snapshots}
             answer = once_unmounted(lambda: begin(client, "DELETE", path, parameters, secrets=secrets))
             try:
@@ -309,16 +308,15 @@ def _delete(
             tell_of_bin(client, volume_id)
 
 
-def _confirm_delete(client: SyncClient, volume_id: str) -> None:
-    """Ask before a delete, and say what happens to the disk. A protected volume needs no question, because the server
+def _question_of_delete(client: SyncClient, volume_id: str) -> str:
+    """Word the question, which says what happens to the disk. A protected volume needs no question, because the server
     refuses its delete."""
     facts = facts_if_known(client, volume_id) or {}
     if facts.get("KeepDeleted"):
         fate = f"It stays in the bin for {format_duration(parse_duration(facts['KeepDeleted']))}."
     else:
         fate = "Its disk is destroyed for good."
-    if not facts.get("Protected"):
-        confirm(f'Delete volume "{volume_id}" with its data? {fate}')
+    return "" if facts.get("Protected") else f'Delete volume "{volume_id}" with its data? {fate}'
 
 
 def _kind_of(client: SyncClient, volume_id: str) -> str:
