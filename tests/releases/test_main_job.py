@@ -85,7 +85,8 @@ def test_a_login_with_a_long_token(running, algorithm, kind, size):
     assert server.ask("POST", "/v1/acl/auth-method", method, token)[0] == 200
     assert server.ask("POST", "/v1/acl/binding-rule", {"AuthMethod": kind, "BindType": "management"}, token)[0] == 200
 
-    claims = {"sub": "ci", "exp": int(time.time()) + 3600, "groups": [f"group-{number:034}" for number in range(200)]}
+    claims = {"sub": "ci", "iat": int(time.time()), "exp": int(time.time()) + 3600}
+    claims["groups"] = [f"group-{number:034}" for number in range(200)]
     signed = jwt.encode({"alg": algorithm}, claims, key, algorithms=[algorithm])
     status, login = server.ask("POST", "/v1/acl/login", {"AuthMethodName": kind, "LoginToken": signed})
     assert status == 200, login

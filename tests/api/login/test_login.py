@@ -158,7 +158,7 @@ async def test_people_whose_tokens_name_no_subject_are_told_apart_by_what_the_me
     key = await programs(api)
     subjects = []
     for user in ("ann", "bob", "ann"):
-        given = jwt.encode({"alg": "ES256"}, {"user": user, "exp": int(time.time()) + 600}, key)
+        given = jwt.encode({"alg": "ES256"}, {"user": user, "exp": int(time.time()) + 150}, key)
         status, token = await post(api, "login", {"AuthMethodName": "ci", "LoginToken": given})
         assert status == 200, token
         row = api.registry.state.access.tokens.rows[token["AccessorID"]]
@@ -171,7 +171,7 @@ async def test_a_rule_that_another_node_made_a_moment_ago_counts_here_too(api: A
     key = await programs(api)
     (rule,) = api.registry.state.access.rules
     assert api.registry.apply(DeleteBindingRule(rule.id)).status == 200
-    given = jwt.encode({"alg": "ES256"}, {"sub": "x", "exp": int(time.time()) + 600}, key)
+    given = jwt.encode({"alg": "ES256"}, {"sub": "x", "exp": int(time.time()) + 150}, key)
     body = {"AuthMethodName": "ci", "LoginToken": given}
     assert await post(api, "login", body) == (400, "no role or policy bindings matched")
     late = PutBindingRule(rule.id, method="ci", bind_type=rule.bind_type, bind_name=rule.bind_name, new=True)
@@ -181,7 +181,7 @@ async def test_a_rule_that_another_node_made_a_moment_ago_counts_here_too(api: A
 
 async def test_the_jobs_of_one_project_leave_each_other_their_tokens(api: Api) -> None:
     key = await programs(api)
-    claims = {"sub": "project", "exp": int(time.time()) + 600}
+    claims = {"sub": "project", "exp": int(time.time()) + 150}
     tokens = []
     for job in range(3 * ONE_FAMILY):
         given = jwt.encode({"alg": "ES256"}, {**claims, "job": job}, key)

@@ -20,7 +20,7 @@ NOW = 1_800_000_000
 OWN, OTHER = (jwk.RSAKey.generate_key(2048, {"kid": name}) for name in ("own", "other"))
 CURVE = jwk.ECKey.generate_key("P-256")
 ED = jwk.OKPKey.generate_key("Ed25519")
-GOOD: dict[str, Any] = {"iss": "https://id.example", "aud": "volstore", "sub": "ann", "exp": NOW + 600}
+GOOD: dict[str, Any] = {"iss": "https://id.example", "aud": "volstore", "sub": "ann", "iat": NOW, "exp": NOW + 600}
 CONFIG = MethodConfig(
     public_keys=(OWN.as_pem(private=False).decode(),), issuers=("https://id.example",), audiences=("volstore",)
 )
@@ -100,7 +100,7 @@ async def test_a_token_for_somebody_is_not_for_a_method_that_names_no_audience()
     nobody = replace(CONFIG, audiences=())
     with pytest.raises(Unverified, match="which BoundAudiences doesn't name"):
         await check(signed(), nobody)
-    assert (await check(signed({name: GOOD[name] for name in ("iss", "sub", "exp")}), nobody))["sub"] == "ann"
+    assert (await check(signed({name: GOOD[name] for name in ("iss", "sub", "iat", "exp")}), nobody))["sub"] == "ann"
 
 
 @pytest.mark.parametrize("time", [{"exp": NOW - 100}, {"nbf": NOW + 100}, {"iat": NOW + 100}])
@@ -109,6 +109,14 @@ async def test_only_the_clocks_leeway_extends_a_tokens_times(time) -> None:
     assert await check(token, replace(CONFIG, clock_leeway=101 * 10**9))
     with pytest.raises(Unverified, match=r"has expired|isn't valid yet"):
         await check(token, replace(CONFIG, expiration_leeway=hour, not_before_leeway=hour))
+
+
+async def test_a_token_without_a_beginning_is_valid_only_shortly_before_its_end() -> None:
+    undated = {**GOOD, "iat": None}
+    with pytest.raises(Unverified, match="neither nbf nor iat"):
+        await check(signed(undated))
+    assert await check(signed(undated), replace(CONFIG, not_before_leeway=600 * 10**9))
+    assert await check(signed({**undated, "exp": NOW + 200}))
 
 
 @pytest.mark.filterwarnings("ignore:EdDSA is deprecated")  # when it signs here

@@ -35,7 +35,7 @@ METHOD: dict[str, Any] = {
 
 
 def signed(who: str) -> bytes:
-    claims = {"sub": who, "aud": "volstore", "exp": int(time.time()) + 600}
+    claims = {"sub": who, "aud": "volstore", "iat": int(time.time()), "exp": int(time.time()) + 600}
     return str(jwt.encode({"alg": "ES256"}, claims, KEY, algorithms=["ES256"])).encode()
 
 

@@ -29,6 +29,8 @@ MOST_KEYS = 64
 """For a token that names no key, at most so many of the provider's keys are tried."""
 CLOCK_LEEWAY = 60 * 10**9
 """Clocks may differ by so many nanoseconds, unless the method sets ClockSkewLeeway."""
+UNDATED_LIFE = 150 * 10**9
+"""A token that states no beginning is valid for so long before its end, unless the method sets NotBeforeLeeway."""
 
 Claims = dict[str, Any]
 
@@ -145,6 +147,9 @@ def check(claims: Claims, config: MethodConfig, issuer: str, audiences: tuple[st
         raise Unverified("it never expires (exp)")
     if now > expires + skew:
         raise Unverified("it has expired")
+    is_undated = _time(claims, "nbf") is None and _time(claims, "iat") is None
+    if is_undated and now < expires - (config.not_before_leeway or UNDATED_LIFE) - skew:
+        raise Unverified("it has neither nbf nor iat, so it is valid only for NotBeforeLeeway before it expires")
     for name in ("nbf", "iat"):
         begins = _time(claims, name)
         if begins is not None and now < begins - skew:
