@@ -15,11 +15,15 @@ def test_a_reload_fails_for_as_long_as_the_server_refuses_its_settings():
         site.done(*site.server("s1"))
         pid, file = Processes(site.folder / "s1").running("volstore"), site.folder / "s1/volstore.toml"
         sound = file.read_text()
-        for wrong, why in (("zzz = 1", "unknown key 'zzz'"), ('tls_crl_file = "/nowhere.pem"', "/nowhere.pem")):
+        for wrong, why in (
+            ("zzz = 1", "unknown key 'zzz'"),
+            ('tls_crl_file = "/nowhere.pem"', "/nowhere.pem"),
+            (f'audit_file = "{site.folder}/audit"', "a running server can't change audit_file: restart it"),
+        ):
             file.write_text(f"{wrong}\n{sound}")
             code, said = site.run("server", "reload", pid)
             assert (code, "has refused the new settings" in said, why in said) == (1, True, True), said
-        file.write_text(sound)
+        file.write_text(f'log_level = "debug"\nmax_connections = 999\n{sound}')
         assert site.run("server", "reload", pid) == (0, "")
 
 

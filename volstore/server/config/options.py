@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import fields
 from functools import partial
 from importlib.metadata import version
 
@@ -20,6 +21,23 @@ from volstore.server.config.keys import BOOTSTRAP_RESET_FILE, reset_text
 from volstore.server.leader.quorum import this_machine
 
 VERSION = version("volstore")
+
+
+_RELOADED = (
+    *("tls_", "max_body", "max_bodies", "max_url", "max_header", "max_connections", "limits_", "http_names"),
+    *("http_head_timeout", "http_body_timeout", "http_send_timeout", "http_idle_timeout", "strict_register"),
+    *("encryption_key_file", "backup_key_file", "acl_bootstrap_hash", "acl_readable_secrets"),
+    *("log_level", "notify_program"),
+)
+"""A reload applies the settings whose names begin like this."""
+_OF_THE_FIRST_START = ("servers", "join", "cluster_id", "fresh", "insecure_bind")
+"""The settings whose names begin like this have no effect on a server that runs."""
+
+
+def needing_a_restart(running: AgentConfig, wanted: AgentConfig) -> list[str]:
+    """Name the changed settings that a reload can't apply."""
+    names = (field.name for field in fields(running) if not field.name.startswith(_RELOADED + _OF_THE_FIRST_START))
+    return [name for name in names if getattr(running, name) != getattr(wanted, name)]
 
 
 def log_options(
