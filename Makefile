@@ -68,8 +68,6 @@ $(READY): requirements.lock pyproject.toml
 	@echo "Installing the libraries and the tools of all checks into $(VENV), once."
 	$(call install,requirements.lock,$(if $(wildcard $(READY)),--clear))
 
-# As on the Volumes API page, a second register of a single volume is an error.
-run: export VOLSTORE_STRICT_REGISTER ?= single
 run: $(RUNS)
 	@$(BIN)/volstore agent --dev $(ARGS)
 

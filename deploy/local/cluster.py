@@ -82,9 +82,6 @@ def main() -> int:
             [*volstore, "init", "cluster", f"--servers={len(SERVERS)}", f"--dir={folder}", *port]
         ):
             return code
-        for name in SERVERS:
-            with (folder / f"{name}.toml").open("a") as file:
-                file.write('# As on the Volumes API page, a second register is an error.\nstrict_register = "single"\n')
     settings = [tomllib.loads((folder / f"{name}.toml").read_text()) for name in SERVERS]
     urls = [f"http://{server['http_addr']}" for server in settings]
     if given.port not in (None, host_and_port(settings[0]["http_addr"])[1]):

@@ -58,8 +58,7 @@ def _set_up(folder: Path, port: int | None) -> None:
         name = SERVERS[number]
         is_new = not (folder / name / "volstore.toml").exists()
         ports = ["--port", str((port or 4646) + _STEP * number)] if is_new or port else []
-        strict = ["--strict-register", "single"] if is_new and number == 0 else []  # The other servers copy it.
-        return ["server", "--name", name, "--dir", str(folder / name), *ports, *strict]
+        return ["server", "--name", name, "--dir", str(folder / name), *ports]
 
     # Members need each other to get ready, so those of an earlier run start together.
     earlier = [number for number in (1, 2) if (folder / SERVERS[number] / "volstore.toml").exists()]

@@ -349,8 +349,14 @@ def test_tls_is_set_whole_or_not_at_all(environ: dict[str, str], expected: str) 
 def test_a_switch_is_a_boolean_in_the_file() -> None:
     with pytest.raises(ConfigError, match="expected true or false, got a string"):
         load({"data_dir": "d"}, {}, hostname="h", config_file=file('"true"', "tls_http"))
-    with pytest.raises(ConfigError, match="""expected true or false or "single", got the string 'Single'"""):
+    with pytest.raises(ConfigError, match="expected true or false, got a string"):
         load({"data_dir": "d"}, {}, hostname="h", config_file=file('"Single"', "strict_register"))
+
+
+def test_settings_that_ask_for_what_every_server_does_still_load() -> None:
+    from_file, _ = load({"data_dir": "d"}, {}, hostname="h", config_file=file('"single"', "strict_register"))
+    from_variable, _ = load({"data_dir": "d"}, {"VOLSTORE_STRICT_REGISTER": "single"}, hostname="h")
+    assert (from_file.strict_register, from_variable.strict_register) == (False, False)
 
 
 @pytest.mark.parametrize("address", ["0.0.0.0:1", "10.0.0.1:1", "[::]:1", "host1:1", "[fe80::1%eth0]:1"])

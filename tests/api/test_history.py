@@ -65,7 +65,7 @@ async def test_a_volumes_life_is_told_in_order_also_when_it_is_gone(api: Api) ->
     assert headers["X-Nomad-Index"] == str(api.registry.state.index)
     status, _, text = await api.get("/v1/volume/csi/db")
     assert (status, text[:45]) == (404, "volume not found: it was deregistered at 20" + text[43:45])
-    assert text.endswith(f"Z (index {indexes[-1]})")
+    assert text.endswith(f"Z (index {indexes[-1]}); its disk is still there: volstore volume restore -- db")
     assert (await api.get("/v1/volume/csi/never"))[::2] == (404, "volume not found")
     assert (await api.get("/v1/volume/csi/never/history"))[::2] == (404, "volume not found")
 

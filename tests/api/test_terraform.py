@@ -5,12 +5,13 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from tests.http.conftest import Api
 
+RELEASED_WORDS = ("already exist", "requested capacity", "LimitBytes cannot be less than")
 LAST_WORDS = (
-    "already exist",
-    "requested capacity",
-    "LimitBytes cannot be less than",
+    *RELEASED_WORDS,
     "cannot be updated",
     "not compatible with existing",
     "can not update mount options while volume is in use",
@@ -19,7 +20,9 @@ LAST_WORDS = (
     "plugin has no controller",
     "does not support creating volumes",
 )
-"""An error with one of these ends an apply; any other is tried again for nine minutes."""
+"""An error with one of these ends an apply; any other is tried again for nine minutes. Up to its version 2.6.1, the
+provider knows only RELEASED_WORDS."""
+EITHER_PROVIDER = pytest.mark.parametrize("is_later", [False, True], ids=["2.6.1", "later"])
 
 CONFIG: dict[str, Any] = {
     "volume_id": "db",
@@ -42,8 +45,8 @@ NEVER_READ_BACK = ("secrets", "parameters", "mount_options")
 class Provider:
     """`nomad_csi_volume_registration`."""
 
-    def __init__(self, api: Api) -> None:
-        self._api = api
+    def __init__(self, api: Api, is_later: bool) -> None:
+        self._api, self._is_later = api, is_later
         self.state: dict[str, Any] = {}
 
     async def apply(self, config: dict[str, Any]) -> str:
@@ -61,8 +64,8 @@ class Provider:
             "RequestedTopologies": config["topology_request"],
             "RequestedCapacityMin": config["capacity_min"],
             "RequestedCapacityMax": config["capacity_max"],
-            "MountOptions": config["mount_options"] or {"FSType": "", "MountFlags": None},
-            "Secrets": config["secrets"],
+            "MountOptions": config["mount_options"] or ({"FSType": "", "MountFlags": None} if self._is_later else None),
+            "Secrets": config["secrets"] if self._is_later else config["secrets"] or {},
             "Parameters": config["parameters"],
             "Context": config["context"],
             "Topologies": None,
@@ -72,7 +75,8 @@ class Provider:
         path = f"/v1/volume/csi/{config['volume_id']}?namespace={config['namespace']}"
         status, _, answer = await self._api.do("PUT", path, json={"Volumes": [volume]})
         if status != 200:
-            assert any(word in answer for word in LAST_WORDS), f"tried for nine minutes: {answer}"
+            words = LAST_WORDS if self._is_later or status == 400 else RELEASED_WORDS
+            assert any(word in answer for word in words), f"tried for nine minutes: {answer}"
             return str(answer)
         assert await self.refresh(config)
         return ""
@@ -110,9 +114,12 @@ class Provider:
         return status, answer
 
 
-async def test_a_volume_is_made_changed_in_use_and_destroyed_and_a_second_plan_is_empty(api: Api) -> None:
+@EITHER_PROVIDER
+async def test_a_volume_is_made_changed_in_use_and_destroyed_and_a_second_plan_is_empty(
+    api: Api, is_later: bool
+) -> None:
     await api.report_node()
-    provider = Provider(api)
+    provider = Provider(api, is_later)
     assert await provider.apply(CONFIG) == ""
     assert await provider.plan(CONFIG) == []
     assert await provider.apply(CONFIG) == ""  # the same again
@@ -143,10 +150,23 @@ async def test_a_volume_is_made_changed_in_use_and_destroyed_and_a_second_plan_i
     assert not await provider.refresh(changed)
 
 
-async def test_a_volume_without_topologies_and_options_has_no_drift_either(api: Api) -> None:
+@EITHER_PROVIDER
+async def test_removing_a_block_has_the_effect_that_the_manual_names(api: Api, is_later: bool) -> None:
+    await api.report_node()
+    provider = Provider(api, is_later)
+    assert await provider.apply(CONFIG) == ""
+    assert await provider.apply({**CONFIG, "mount_options": None, "secrets": None}) == ""
+    row = api.registry.state.volume("default", "db")
+    assert (row.secrets, row.mount_options) == (CONFIG["secrets"] if is_later else {}, None)
+    assert await provider.apply({**CONFIG, "secrets": {}}) == ""
+    assert api.registry.state.volume("default", "db").secrets == {}
+
+
+@EITHER_PROVIDER
+async def test_a_volume_without_topologies_and_options_has_no_drift_either(api: Api, is_later: bool) -> None:
     await api.report_node()
     plain = {**CONFIG, "topology_request": None, "context": {}, "mount_options": None, "secrets": None}
-    provider = Provider(api)
+    provider = Provider(api, is_later)
     assert await provider.apply(plain) == ""
     assert await provider.plan(plain) == []
 

@@ -39,6 +39,8 @@ from tests.bench.report import Row, machine, table
 from tests.bench.socketless import Socketless
 from tests.process.agents import free_ports, volume
 from volstore.agent.config import AgentConfig, load
+from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.store.levels import LEVEL
 from volstore.http.limits import scheduler
 from volstore.server import gc_policy
 from volstore.server.sample import sample_nodes
@@ -164,7 +166,7 @@ async def _started(agent: RunningServer) -> RunningServer:
 async def _new_server(config: AgentConfig) -> RunningServer:
     """A server with a plugin, whose management token is TOKEN."""
     agent = await _started(RunningServer(config, "instructions", None))
-    for command in sample_nodes():
+    for command in (AdoptLevel(LEVEL), *sample_nodes()):  # The duty that adopts the level is stopped.
         await agent.submit(command, asyncio.get_running_loop().time() + _PATIENCE)
     await _send([_Client(agent)], [_put("/v1/acl/bootstrap", {"BootstrapSecret": TOKEN}, token="")])
     return agent

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from copy import deepcopy
 from pathlib import Path
 from typing import Any
 
@@ -97,11 +98,20 @@ def covers(ours: Any, theirs: Any) -> bool:
     return bool(ours == theirs or not (ours or theirs))
 
 
+def keeping_secrets(step: dict[str, Any]) -> dict[str, Any]:
+    """Add to a recorded register the only parameter that our command sends and Nomad's doesn't."""
+    step = deepcopy(step)
+    for exchange in step["http"] if step["args"][:2] == ["volume", "register"] else ():
+        exchange["request"]["path"] += "?keep_secrets=true"
+    return step
+
+
 @pytest.mark.parametrize(("step", "files"), recorded_commands("cli-0.11.3.jsonl"))
 async def test_a_recorded_command_of_0_11_3_sends_and_prints_the_same(
     step: dict[str, Any], files: dict[str, str], server: RecordedServer, cli: Cli
 ) -> None:
     lay_out(files)
+    step = keeping_secrets(step)
     server.will_replay(step["http"])
 
     result = await cli(*step["args"], stdin=files["volume.hcl"].encode())
@@ -142,6 +152,7 @@ async def test_a_recorded_register_of_1_1_0_sends_the_same(
     step: dict[str, Any], files: dict[str, str], server: RecordedServer, cli: Cli
 ) -> None:
     lay_out(files)
+    step = keeping_secrets(step)
     server.will_replay(step["http"])
 
     result = await cli(*step["args"], stdin=files["volume.hcl"].encode())

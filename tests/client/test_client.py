@@ -56,6 +56,9 @@ async def test_rows_are_typed_and_say_the_same_alone_and_in_a_list(api: Api, cli
         assert alone.read_claims == {"a1": Claim("a1", "node-1", 0)}
         listed = await client.find(Volume, plugin_id="plugin-id1")
         assert [(one.id, one.current_readers) for one in (alone, *listed)] == [("v1", 1), ("v1", 1), ("v2", 0)]
+        unlisted = [(one.context, one.capacity, one.read_claims, one.write_claims, one.secrets) for one in listed]
+        assert (unlisted, alone.secrets, alone.write_claims) == ([(None,) * 5] * 2, None, {})
+    assert (await client.read(Volume, "v2")).context == {}
     assert (await client.read(Plugin, "plugin-id1")).provider == "ebs"
     assert [one.status for one in await client.find(Node)] == ["ready"]
     assert [(one.id, one.node_id) for one in await client.find(Allocation, prefix="a1")] == [("a1", "node-1")]

@@ -152,7 +152,7 @@ def test_below_the_tombstones_that_are_remembered_everything_may_have_moved(monk
     monkeypatch.setattr(tombstones, "KEPT", 2)
     machine = prepared()
     for _ in range(3):
-        machine.register(volume("x"))
+        machine.register(volume("x", external_id=""))  # A volume with a disk would leave more tombstones, by the bin.
         machine.do(DeregisterVolume("default", "x"))
     last = machine.state.index
     for state in (machine.state, machine.restored().state):
@@ -168,7 +168,7 @@ def test_below_the_tombstones_that_are_remembered_everything_may_have_moved(monk
 
 def test_as_many_tombstones_are_remembered_as_promised() -> None:
     machine = machine_with_plugin()
-    machine.register(*(volume(f"v{number:05d}") for number in range(tombstones.KEPT + 1)))
+    machine.register(*(volume(f"v{number:05d}", external_id="") for number in range(tombstones.KEPT + 1)))
     start = machine.state.index
     for number in range(tombstones.KEPT):
         machine.do(DeregisterVolume("default", f"v{number:05d}"))

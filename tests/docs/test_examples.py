@@ -5,7 +5,6 @@ from __future__ import annotations
 import ast
 import importlib.util
 import inspect
-import os
 import re
 import subprocess
 import sys
@@ -31,7 +30,6 @@ AS_ROOT = {
     "docs/setups/nomad.md": ("volstore volume create ",),
 }
 """Pages that start a node agent, each with the commands that its walk must contain."""
-_OF_MAKE_RUN = {"VOLSTORE_STRICT_REGISTER": "single"}
 
 _PYTHON = re.compile(r"^```python\n(.*?)^```\n(?:```\n(.*?)^```$)?", re.MULTILINE | re.DOTALL)
 
@@ -46,7 +44,7 @@ clone=$PWD
 make() {  # `make run ARGS=FLAGS` in the first terminal, after Ctrl-C there
     if [ -n "$server" ]; then kill -INT $server; wait $server || echo "the server ended with exit code $?"; fi
     : > "$clone/server.log"
-    env --chdir="$clone" VOLSTORE_STRICT_REGISTER=single volstore agent --dev ${2#ARGS=} > "$clone/server.log" 2>&1 &
+    env --chdir="$clone" volstore agent --dev ${2#ARGS=} > "$clone/server.log" 2>&1 &
     server=$!
     until grep -q /ui/ "$clone/server.log" || ! kill -0 $server; do sleep 0.05; done
     cat "$clone/server.log"
@@ -75,7 +73,7 @@ async def started(tmp_path: Path) -> AsyncIterator[tuple[str, str]]:
     command = [sys.executable, "-m", "volstore", "agent", "--dev"]
     command += ["--http-addr", f"127.0.0.1:{port}", "--raft-addr", f"127.0.0.1:{raft}"]
     with log.open("wb") as output:
-        running = subprocess.Popen(command, cwd=tmp_path, env=os.environ | _OF_MAKE_RUN, stdout=output, stderr=output)  # noqa: ASYNC220
+        running = subprocess.Popen(command, cwd=tmp_path, stdout=output, stderr=output)  # noqa: ASYNC220
     try:
         await until(lambda: "/ui/" in log.read_text(), what="the server says where it serves")
         yield f"127.0.0.1:{port}", log.read_text().replace(str(port), PORT)

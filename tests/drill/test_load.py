@@ -90,7 +90,6 @@ async def test_a_killed_leader_is_felt_and_nothing_else_goes_wrong(tmp_path: Pat
 
 async def test_writes_are_repeated_under_their_key_and_volumes_of_their_own_are_removed(tmp_path: Path) -> None:
     with agents(tmp_path, 1) as nodes:
-        nodes[0].environment["VOLSTORE_STRICT_REGISTER"] = "single"
         nodes[0].start()
         load = Load(as_nodes(nodes), LoadSettings(clients=8, pause=0.01), 1, clock())
         await load.start()

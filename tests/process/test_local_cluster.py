@@ -8,7 +8,6 @@ import socket
 import subprocess
 import sys
 import tempfile
-import tomllib
 from itertools import takewhile
 from pathlib import Path
 
@@ -42,11 +41,6 @@ def first_of_free_ports() -> int:
             return ports[0]
 
 
-def strict_servers(folder):
-    files = [*folder.glob("s?.toml"), *folder.glob("s?/volstore.toml")]
-    return [tomllib.loads(file.read_text()).get("strict_register") for file in files].count("single")
-
-
 def taken(first: int) -> list[int]:
     found = []
     for port in (first + step for step in (0, 1, 10, 11, 20, 21)):
@@ -69,7 +63,6 @@ def test_three_nodes_take_the_printed_commands_until_an_interrupt(tmp_path: Path
             pasted = "".join(line for line in said if line.startswith("  "))
             shown = subprocess.run(["sh", "-ec", pasted], capture_output=True, text=True, check=True).stdout
             assert ("registered" in shown, shown.count(" alive ")) == (True, 3), shown
-            assert strict_servers(folder) == 3
             second = subprocess.run(command, capture_output=True, text=True, check=False)
             assert (second.returncode, "--port" in second.stderr) == (1, True)
             running.send_signal(signal.SIGINT)
@@ -95,7 +88,6 @@ def test_the_secured_rehearsal_has_a_node_and_leaves_nothing_running_or_mounted(
                 shown = subprocess.run(["sh", "-ec", pasted], capture_output=True, text=True, cwd=short)
                 assert (shown.returncode, shown.stdout.count(" alive "), " h1 " in shown.stdout) == (0, 3, True), shown
                 assert f"{short}/db" in Path("/proc/self/mounts").read_text()
-                assert strict_servers(Path(short, "c")) == 3
                 running.send_signal(signal.SIGINT)
                 assert running.wait(120) == 0
             finally:

@@ -170,14 +170,14 @@ async def test_the_samples_work_as_printed_on_each_server(tmp_path):
                 assert curl(DELETE)[0] == 409
                 await put(session, claim, {"AllocationID": ALLOCATION["ID"], "Mode": "release"})
                 assert_shown()
+                assert curl(REGISTER)[0] == 409
+                assert curl(DELETE)[0] == 200
                 assert curl(f"{REGISTER}?index=1&wait=1s")[0] == 200
                 assert curl(DELETE)[0] == 200
                 assert curl(READ)[0] == 404
 
 
-@pytest.mark.parametrize(
-    ("flags", "headers", "refused"), [((), {"If-None-Match": "*"}, 412), (("--strict-register",), {}, 409)]
-)
+@pytest.mark.parametrize(("flags", "headers", "refused"), [((), {"If-None-Match": "*"}, 412), ((), {}, 409)])
 async def test_of_racing_registers_on_all_servers_exactly_one_wins(tmp_path, flags, headers, refused):
     with agents(tmp_path, 3, *flags) as servers:
         for server in servers:

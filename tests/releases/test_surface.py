@@ -58,7 +58,9 @@ def test_the_schemas_of_the_openapi_document_keep_their_names(tmp_path):
 
     released = fields(trees.check_out(LAST_RELEASE, tmp_path / "tree", "volstore", "cluster"), "released")
     assert "WorkView.Attachments" in released
-    assert released - fields(trees.HERE, "present") == set()
+    steps = (trees.HERE / "CHANGELOG.md").read_text().partition(f"\n## {RELEASES[-1].version}\n")[0]
+    gone = released - fields(trees.HERE, "present")
+    assert {name for name in gone if f"`{name.partition('.')[2]}`" not in steps} == set()
 
 
 def function(*parameters):

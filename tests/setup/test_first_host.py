@@ -20,7 +20,7 @@ def strictness(site, name):
 def second_register(site, name):
     """The status of a register of a volume that exists."""
     try:
-        site.client(name).put("/v1/volume/csi/v", _VOLUME)
+        site.client(name).put("/v1/volume/csi/v", {"Volumes": [_VOLUME]})
     except HttpError as error:
         return error.status
     return 200
@@ -28,15 +28,15 @@ def second_register(site, name):
 
 def test_strict_register_is_copied_kept_and_changed():
     with a_site() as site:
-        site.done(*site.server("s1", "--strict-register", "single"))
+        site.done(*site.server("s1", "--strict-register", "true"))
         site.done("plugin", "register", "p")
         site.client().put("/v1/volume/csi/v", _VOLUME)
         joining = site.server("s2", "--join", site.token("server"))
         code, said = site.run(*joining, "--strict-register", "false", on="s2")
-        assert (code, 'the cluster has strict_register = "single"' in said) == (1, True)
+        assert (code, "the cluster has strict_register = true" in said) == (1, True)
         site.done(*joining, on="s2")
         site.done(*site.server("s1"))
-        assert [(strictness(site, name), second_register(site, name)) for name in ("s1", "s2")] == [("single", 409)] * 2
+        assert [(strictness(site, name), second_register(site, name)) for name in ("s1", "s2")] == [(True, 409)] * 2
 
         site.done(*site.server("s1", "--strict-register", "false"))
         wait_until(lambda: second_register(site, "s1") == 200)

@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any
 
 from volstore.agent.settings import (
     KEYS_VARIABLE,
@@ -77,7 +77,7 @@ class AgentConfig:
     region: str
     datacenter: str
     ui: bool
-    strict_register: bool | Literal["single"] = False
+    strict_register: bool = False
     tls_ca_file: Path | None
     tls_cert_file: Path | None
     tls_key_file: Path | None

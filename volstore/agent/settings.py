@@ -131,8 +131,9 @@ def switch(text: str) -> bool:
     return one_of("true", "false")(text) == "true"
 
 
-def _strictness(text: str) -> bool | str:
-    return text if one_of("true", "false", "single")(text) == "single" else switch(text)
+def _strictness(text: str) -> bool:
+    """Settings from 0.7 may have the word "single", which asks for what every server does."""
+    return text != "single" and switch(text)
 
 
 def _log_format(text: str) -> str:
@@ -222,9 +223,8 @@ SETTINGS: tuple[Setting, ...] = (
         "strict_register",
         "BOOL",
         _strictness,
-        "Refuse to register a volume whose ID exists, with status 409. The variable and the key also take the value "
-        "single, which refuses only a body that is a single volume, unless the request has cas. Set this on every "
-        "server.",
+        "Refuse every register of a volume whose ID exists, with status 409, even if it has cas or comes from Nomad's "
+        "clients. Set this on every server.",
         "false",
         switch=True,
         words=("single",),

@@ -76,7 +76,6 @@ def setup() -> None:
 @setup.command(
     examples=[
         "volstore setup server",
-        "volstore setup server --strict-register single",
         "volstore setup server --join - --host 10.0.0.2",
         "volstore setup server --join - --replicated 50GiB --reset-on-failure",
     ],
@@ -96,9 +95,10 @@ def setup() -> None:
 )
 @click.option(
     "--strict-register",
-    type=click.Choice(["false", "true", "single"]),
-    help="Whether registering a volume that exists gets status 409: never, always, or if the body is a single volume, "
-    "as on Nomad's API page. [false; with --join, the cluster's value]",
+    type=click.Choice(["false", "true", "single"]),  # As in the settings, "single" means off.
+    metavar="true|false",
+    help="Whether every register of a volume that exists gets status 409, also from Nomad's clients and with cas. "
+    "[false; with --join, the cluster's value]",
 )
 @_directory
 @_dry_run
@@ -131,8 +131,8 @@ def server(
 
     if join is not None and ca_cert is not None:
         raise click.UsageError("--ca-cert is for a new cluster: with --join the token pins the authority")
-    strictness = strict_register == "true" if strict_register in ("false", "true") else strict_register
-    wishes = Wishes(_token(join, "server"), name, None if host is None else _host(host), port, ca_cert, strictness)
+    is_strict = None if strict_register is None else strict_register == "true"
+    wishes = Wishes(_token(join, "server"), name, None if host is None else _host(host), port, ca_cert, is_strict)
     machine = Machine(directory)
     options = _for_other_machines({"plugins", *storage})
     own_node = OwnNode(machine, plugins, storage, options) if options else None

@@ -70,10 +70,9 @@ class SyncClient:
         *volumes: Mapping[str, Any],
         namespace: str = "",
         create_only: bool = False,
-        strict: bool = False,
         cas: int | Sequence[int] | None = None,
     ) -> None:
-        result_of(self._client.register(*volumes, namespace=namespace, create_only=create_only, strict=strict, cas=cas))
+        result_of(self._client.register(*volumes, namespace=namespace, create_only=create_only, cas=cas))
 
     def deregister(self, volume_id: str, *, force: bool = False, namespace: str = "", cas: int | None = None) -> None:
         result_of(self._client.deregister(volume_id, force=force, namespace=namespace, cas=cas))

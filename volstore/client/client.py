@@ -10,7 +10,16 @@ from urllib.parse import quote
 
 from volstore.client.connection import Connection, from_environment, servers_of, tls_context
 from volstore.client.errors import BadAnswer, ClientError, HttpError, OperationFailed, Unreachable
-from volstore.client.exchange import CREATE_ONLY, WARNING, Answer, Headers, Transport, accepted, request_of
+from volstore.client.exchange import (
+    CREATE_ONLY,
+    WARNING,
+    Answer,
+    Headers,
+    Transport,
+    accepted,
+    keeping_secrets,
+    request_of,
+)
 from volstore.client.members import Members, new_key
 from volstore.client.over_http_client import OverHttpClient, result_of
 from volstore.protocol.refusals import NO_CLAIM, REASON_HEADER, reason_in
@@ -141,13 +150,13 @@ class Client:
         *volumes: Mapping[str, Any],
         namespace: str = "",
         create_only: bool = False,
-        strict: bool = False,
         cas: int | Sequence[int] | None = None,
     ) -> None:
         """Register or change volumes, either all or none. Their fields are those of the API: `{"ID": "db1", …}`.
 
-        With `create_only`, no volume is changed, and HttpError 412 is raised if any exists. With `strict`, this waits
-        for the plugin, and raises HttpError if the plugin objects to a volume or doesn't grow its disk.
+        An existing volume keeps the fields that you leave out. One call takes at most 1,000 volumes, and HttpError is
+        raised for more, or if a plugin objects to a volume. With `create_only`, no volume is changed, and HttpError 412
+        is raised if any exists.
 
         `cas` is the `ModifyIndex` with which you read the volume, or 0 for a new volume; several volumes need one index
         each. If a volume has changed since, nothing is written, and HttpError 409 is raised with the reason "changed".
@@ -155,7 +164,7 @@ class Client:
         if volumes:
             # The path names only the first volume, and the body has them all.
             path = f"/v1/volume/csi/{segment(volumes[0]['ID'])}"
-            parameters = {**_within(namespace), "strict": "true" * strict, **_cas(cas)}
+            parameters = {**_within(namespace), **keeping_secrets(volumes), **_cas(cas)}
             await self.ask("PUT", path, parameters, {"Volumes": volumes}, headers=CREATE_ONLY if create_only else None)
 
     async def deregister(
@@ -188,7 +197,8 @@ class Client:
 
         id, namespace = volume["ID"], volume.get("Namespace") or namespace
         path = f"/v1/volume/csi/{segment(id)}/create"
-        await self._operate("PUT", path, _within(namespace), {"Volumes": [volume]}, progress)
+        parameters = {**_within(namespace), **keeping_secrets([volume])}
+        await self._operate("PUT", path, parameters, {"Volumes": [volume]}, progress)
         return await self.read(Volume, id, namespace=namespace)
 
     async def expand(
@@ -447,7 +457,7 @@ class Client:
             except Unreachable as error:
                 held = error.sent
                 raise
-            yield Volume.read(made)
+            yield Volume.read(made | {"Secrets": made.get("Secrets") or {}})
             try:
                 # If this release is cancelled, the outer handler repeats it.
                 await self._let_go(volume_id, allocation_id, namespace, release_key)

@@ -19,6 +19,12 @@ WARNING = "X-Volstore-Warning"
 """In this header a server names the parts of a request that it has ignored."""
 
 
+def keeping_secrets(volumes: Iterable[Mapping[str, Any]]) -> dict[str, str]:
+    """Return the parameter without which a server of 0.7 removes the secrets that a register or a create leaves out.
+    It is missing if a volume has empty secrets, which the server would otherwise keep too."""
+    return {} if any(volume.get("Secrets") == {} for volume in volumes) else {"keep_secrets": "true"}
+
+
 class Request(NamedTuple):
     """An HTTP request. `target` is its quoted path and query, and `seconds` is the time limit for the answer."""
 

@@ -74,7 +74,8 @@ class MountOptions(Struct, frozen=True, rename=_in_the_api):
 
 
 class Volume(Row, frozen=True, kw_only=True):
-    """A volume. A row from a list lacks the claims, the capacity, the context, the mount options and the secrets."""
+    """A volume. A list doesn't have the claims, the capacity, the context and the mount options, so these are None in
+    the rows of `find` and `watch_all`."""
 
     PATH = "/v1/volume/csi/"
     LIST = "/v1/volumes"
@@ -92,15 +93,15 @@ class Volume(Row, frozen=True, kw_only=True):
     attachment_mode: str = ""
     current_readers: int = 0
     current_writers: int = 0
-    read_claims: dict[str, Claim] = {}
+    read_claims: dict[str, Claim] | None = None
     """The claims for reading, by the ID of their allocation. Only volstore has this field and the next."""
-    write_claims: dict[str, Claim] = {}
-    capacity: int = 0
-    """The size in bytes, or 0 if it is unknown."""
-    context: dict[str, str] = {}
+    write_claims: dict[str, Claim] | None = None
+    capacity: int | None = None
+    """The size in bytes, or 0 if the registry doesn't know it."""
+    context: dict[str, str] | None = None
     mount_options: MountOptions | None = None
-    secrets: dict[str, str] = {}
-    """Only a caller who has claimed the volume gets its secrets."""
+    secrets: dict[str, str] | None = None
+    """Only the answer to a claim has the secrets. In any other row they are None."""
 
     @classmethod
     def _without_null(cls, answer: Any) -> Any:
@@ -109,6 +110,8 @@ class Volume(Row, frozen=True, kw_only=True):
         if isinstance(answer, dict) and "ReadAllocs" in answer:
             found["CurrentReaders"] = len(found.get("ReadAllocs", ()))
             found["CurrentWriters"] = len(found.get("WriteAllocs", ()))
+            # In such an answer, a missing value is an empty one.
+            found = {"ReadClaims": {}, "WriteClaims": {}, "Capacity": 0, "Context": {}} | found
         return found
 
 
@@ -120,8 +123,8 @@ class Plugin(Row, frozen=True, kw_only=True):
     LISTED: ClassVar = {"type": "csi"}
 
     provider: str = ""
-    version: str = ""
-    """A row from a list lacks this field."""
+    version: str | None = None
+    """This is None in a row from a list."""
     controller_required: bool = False
     controllers_healthy: int = 0
     controllers_expected: int = 0

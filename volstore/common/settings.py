@@ -36,10 +36,10 @@ class Setting:
     `read` turns a text into the value, or raises a ValueError that says what would be right. `default` is a text for
     `read`. With `default_is_prose`, it instead tells people how the default is computed.
 
-    With `number`, the file may have an integer. With `switch`, the setting is true or false, or one of `words`. With
-    `many`, it is a list in the file, a flag that can be repeated, or a variable with commas. With `pairs`, it is a list
-    of KEY=VALUE, which the file may also have as a table. `also` is a second name of the flag, which the help leaves
-    out.
+    With `number`, the file may have an integer. With `switch`, the setting is true or false, but older files may
+    have one of `words`. With `many`, it is a list in the file, a flag that can be repeated, or a variable with commas.
+    With `pairs`, it is a list of KEY=VALUE, which the file may also have as a table. `also` is a second name of the
+    flag, which the help leaves out.
     """
 
     name: str
@@ -172,7 +172,7 @@ def _file_text(setting: Setting, value: object, source: str) -> str | list[str]:
     elif setting.switch:
         if isinstance(value, bool) or value in setting.words:
             return str(value).lower()
-        expected = " or ".join(("true", "false", *(f'"{word}"' for word in setting.words)))
+        expected = "true or false"
     elif isinstance(value, str):
         return value
     elif setting.number:
@@ -182,8 +182,7 @@ def _file_text(setting: Setting, value: object, source: str) -> str | list[str]:
         expected = "a whole number" if counts else 'a whole number of bytes or a string like "4MiB"'
     else:
         expected = 'a string like "50ms"' if setting.metavar == "DURATION" else "a string"
-    got = f"the string {value!r}" if setting.words and isinstance(value, str) else _toml_type(value)
-    raise ConfigError(f"{setting.name} ({source}): expected {expected}, got {got}")
+    raise ConfigError(f"{setting.name} ({source}): expected {expected}, got {_toml_type(value)}")
 
 
 def _toml_type(value: object) -> str:

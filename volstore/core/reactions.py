@@ -5,9 +5,10 @@ A reaction also sees the events of the reactions before it. So their order is a 
 
 from __future__ import annotations
 
+from volstore.core.events import VolumeChanged
 from volstore.core.group_locks import granting
 from volstore.core.history import failures
-from volstore.core.kept import bin, keeping, older_disks
+from volstore.core.kept import bin, keeping, making_room, older_disks
 from volstore.core.lifecycle.disks import owners
 from volstore.core.nodes.commands import end_drains
 from volstore.core.replicas import following as replicas
@@ -26,15 +27,19 @@ def after_command(state: State, earlier_events: int) -> None:
     if state.successor is not None:
         _after_restore(state, state.successor)
         return
-    if state.lifecycle.disks.rows or state.volume_backups.targets.rows:
+    disks = state.lifecycle.disks.rows
+    is_new = bool(disks) and _has_only_added_a_new_disk(state, earlier_events)
+    if (disks and not is_new) or state.volume_backups.targets.rows:
         owners.follow(state, state.events_from(earlier_events))
     if state.volume_backups.is_used:
         backup_schedules.follow(state, earlier_events)
     if state.tickets.rows:
         granting.follow(state)
-    if state.kept.rows or state.held_names.rows:
+    if (state.kept.rows and not is_new) or state.held_names.rows:
         keeping.follow_registers(state, state.events_from(earlier_events))
         bin.follow_deletes(state, state.events_from(earlier_events))
+        if len(state.kept.rows) > making_room.NEWEST and state.has(levels.EVERY_VOLUME_IS_KEPT):
+            making_room.follow_deregisters(state, state.events_from(earlier_events))
     if state.standbys.rows.rows or state.standbys.services.rows:
         hand_over.follow(state)
         queue.follow(state, state.events_from(earlier_events))
@@ -44,6 +49,16 @@ def after_command(state: State, earlier_events: int) -> None:
         replicas.follow(state, state.events_from(earlier_events))
     if state.attachments.used:
         failures.follow(state, state.events_from(earlier_events))
+
+
+def _has_only_added_a_new_disk(state: State, earlier_events: int) -> bool:
+    """Whether the command has done nothing but register one volume, of whose disk the state has no other record. Most
+    registers are of that kind, and neither the disks' owners nor the bin need to look at them."""
+    events = state.events_from(earlier_events)
+    if len(events) != 1 or not isinstance(event := events[0], VolumeChanged) or event.old or event.new is None:
+        return False
+    disk = event.new.plugin_id, event.new.external_id
+    return disk not in state.lifecycle.disks.rows and not state.kept.on_disk(*disk)
 
 
 def _after_restore(state: State, restored: State) -> None:

@@ -3,7 +3,7 @@ safe.
 
 Terraform's provider repeats a refused register for nine minutes, unless the text contains `validation:`, `already
 exist`, `cannot be updated` or `missing volume definition`. So each refusal that a repeat can't cure has one of these
-phrases, after Nomad's own text.
+phrases, after Nomad's own text. Up to its version 2.6.1, the provider knows only `already exist` among them.
 """
 
 from __future__ import annotations

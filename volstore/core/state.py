@@ -11,6 +11,8 @@ from contextlib import AbstractContextManager
 from hashlib import blake2b
 from typing import Any
 
+from msgspec.structs import replace
+
 from volstore.core.acl.tables import Access
 from volstore.core.attachments.tables import Attachments
 from volstore.core.backups.rows import Ancestor, RestorePause
@@ -43,7 +45,7 @@ from volstore.core.refused.rows import RefusedUses
 from volstore.core.replicas.tables import Replicas
 from volstore.core.schedules.rows import Schedules
 from volstore.core.standbys.tables import Standbys
-from volstore.core.store import snapshot
+from volstore.core.store import levels, snapshot
 from volstore.core.store.logtime import MAX_STEP, Timers
 from volstore.core.store.outcomes import Outcomes
 from volstore.core.store.rows import Rows
@@ -51,7 +53,7 @@ from volstore.core.store.tables import Framed, Stored, Table, grown
 from volstore.core.store.tombstones import NAMESPACE, PLUGIN, Tombstones
 from volstore.core.volume_backups.rows import VolumeBackups
 from volstore.core.volumes.queries import VolumeQuery
-from volstore.core.volumes.rows import Key, Volume
+from volstore.core.volumes.rows import Key, Volume, dated
 from volstore.core.volumes.tables import ChangedRows, Volumes
 
 
@@ -347,6 +349,10 @@ class State:
         """Other volumes on the same disk that have claims, by namespace and ID."""
         return self._volumes.sharing_disk_in_use(volume)
 
+    def disks_used_twice(self) -> list[list[Volume]]:
+        """For each disk that has claims under several names, those volumes, by namespace and ID."""
+        return self._volumes.disks_used_twice()
+
     def claimed_nodes(self, volume: Volume) -> Mapping[str, int]:
         """The number of the volume's claims by node. Cheap even with many claims."""
         return self._volumes.counts(volume).nodes
@@ -429,6 +435,14 @@ class State:
         old = self._volumes.put(volume, self.index, changed, noted=noted)
         self.recorder.volume(self, old, volume, changed)
         self._events.append(VolumeChanged(old, volume, changed))
+
+    def mark_changed(self, namespace: str, id: str) -> None:
+        """Move a volume's index after a change of a setting that its row doesn't hold, so that `cas` notices that."""
+        volume = self.volume(namespace, id)
+        if volume is not None and volume.modify_index != self.index and self.has(levels.FACTS_MOVE_THE_INDEX):
+            self.put_volume(
+                replace(dated(volume), modify_index=self.index, touch_index=self.index, modify_time=self.stamp), ()
+            )
 
     def add_volumes(self, volumes: Sequence[Volume]) -> None:
         """As `put_volume` for each, but faster. They must be new, and have no claims."""

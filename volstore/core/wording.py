@@ -43,6 +43,7 @@ _SET_ASIDE = re.compile("\0(\\d+)\0")
 _FENCE = re.compile(r"(; |, or, )if that host is off for good[:,] volstore node fence (?!-- )(\S+)")
 _ENDING = re.compile(r"volstore (node (?:fence|drain) -off) (\S+)(?= ends that)")
 _CANCEL = re.compile(r"volstore node cancel (op-\d+-\d+)")
+_NOT_UPDATED = re.compile(r"^(volume exists: \S+): cannot be updated so")
 _KEPT_HELP = re.compile(r"see volstore volume kept --help")
 _KEPT_DELETE = re.compile(r"(volume not found: (.+): it isn't registered, and its disk is kept: ).+ deletes that")
 _SERVICE_MOVE = re.compile(r"(?<=move the service with `volstore )volume(?= move )")
@@ -177,6 +178,8 @@ def for_people(state: State, text: str, namespace: str = "") -> str:
         lambda found: command_line(found[1].replace("-off", "--off"), node_argument(state, found[2])), text
     )
     text = _CANCEL.sub(lambda found: command_line("node cancel", found[1]), text)
+    # These words keep Terraform's provider 2.6.1 from repeating the request (rules.py).
+    text = _NOT_UPDATED.sub(r"\1: it already exists, and cannot be updated so", text)
     text = _KEPT_HELP.sub("see volstore volume bin --help", text)
     text = _SERVICE_MOVE.sub("service", text)
     text = _NO_CONTROLLERS.sub(partial(_without_hosts, state), text)

@@ -61,11 +61,11 @@ def volume_body(volume: str, value: str) -> bytes:
 
 
 def _volume(volume: str, value: str) -> dict[str, Any]:
+    """The volume has no external ID, because the cluster would otherwise keep it in the bin after the drill."""
     return {
         "ID": volume,
         "Name": volume,
         "Context": {_VALUE: value},
-        "ExternalID": volume,
         "PluginID": PLUGIN,
         "AccessMode": "single-node-writer",
         "AttachmentMode": "file-system",

@@ -61,7 +61,7 @@ async def test_a_shared_answer_shows_no_allocations_to_a_caller_without_the_righ
 
 
 async def test_a_short_register_gets_no_huge_answer_and_is_told_so(api: Api) -> None:
-    answer = await do(api, "volumes", SHARED)
+    answer = await do(api, "volumes", {"Volumes": [SHARED]})
     assert [(one["Allocations"], one["AccessMode"]) for one in answer["Volumes"]] == [([], SHARED["AccessMode"])]
     assert "no room for claims" in answer["Warnings"]
 

@@ -79,8 +79,8 @@ async def test_a_volume_that_went_is_shown_as_it_was(api: Api) -> None:
         assert (await api.do("DELETE", "/v1/volume/csi/db"))[0] == 200
         assert (await api.do("DELETE", "/v1/node/node-1"))[0] == 200
         volume, node = await stream.told(), await stream.told()
-    assert volume["Events"][0]["Type"] == "CSIVolumeDeregistered"
-    assert volume["Events"][0]["Payload"]["Volume"]["Name"] == "of many"
+    assert [one["Type"] for one in volume["Events"]] == ["KeptVolumeUpserted", "CSIVolumeDeregistered"]
+    assert volume["Events"][1]["Payload"]["Volume"]["Name"] == "of many"
     assert [(one["Topic"], one["Type"], one["Key"]) for one in node["Events"]] == [
         ("Node", "NodeDeregistration", "node-1"),
         ("CSIPlugin", "NodeDeregistration", "plugin-id1"),

@@ -50,8 +50,10 @@ FAILING = {30: "(done: volume m5)", 67: 'invalid starting token "zzz"', 84: 'inv
 SUCCEEDING = {35, 48, 55, 62, 65, 66, 82, 83, 86, 95}
 """Their answers differ, as an earlier fault of Nomad is missing. 86 shows the registered volumes, as releases did.
 95 repeats a delete."""
-WARNED = {40: "its secrets are removed"}
-"""Nomad does the same without a warning."""
+WARNED = {40: "it keeps its secrets"}
+"""Nomad removes the secrets, so the walk then does that explicitly."""
+UNCHECKED = {35, 43, 44}
+"""These registers change neither the disk nor the capabilities, so the driver isn't asked again."""
 CLEANED_UP = {72, 75}
 """These copies fail, and a clean-up then looks for what they have left."""
 AS_LARGE_AS_THE_SOURCE = {73}
@@ -94,8 +96,6 @@ class Walk:
 
     async def send(self, request):
         request = self.ours(request)
-        if request["method"] == "PUT" and re.fullmatch("/v1/volume/csi/[^/]+", request["path"]):
-            request["path"] += f"{'&' if '?' in request['path'] else '?'}strict=true"  # Nomad's registers are
         return await self.agent.admin(
             request["method"], request["path"], request.get("body"), headers=request.get("headers")
         )
@@ -112,6 +112,8 @@ class Walk:
             assert status == 200, answer
             if number in WARNED:
                 assert WARNED[number] in answer.pop("Warnings")
+                removing = [volume | {"Secrets": {}} for volume in step["request"]["body"]["Volumes"]]
+                assert (await self.send(step["request"] | {"body": {"Volumes": removing}}))[0] == 200
             if "/volume" in step["request"]["path"] and "prefix" not in step["request"]["path"]:
                 self.same(expected.get("json"), answer, str(number))
         else:
@@ -132,6 +134,8 @@ class Walk:
 
     async def calls(self, number, step):
         recorded = sorted(step.get("csi", ()), key=lambda call: call["method"])
+        if number in UNCHECKED:
+            recorded = [call for call in recorded if call["method"] != "ValidateVolumeCapabilities"]
         if number == 89:
             await until(lambda: "NodeExpandVolume" in dict(self.agent.drivers["hostpath"].calls), 20)
         if number in CLEANED_UP:

@@ -20,26 +20,34 @@ async def registered(agent, plugin="p", size=100, **fields):
     return disk
 
 
-async def test_an_objection_is_a_warning_unless_the_register_is_strict(agent):
-    status, text = await agent.admin("PUT", f"{VOLUME}?strict=true", body(ExternalID="later"))
+async def test_an_objection_refuses_the_register_but_new_secrets_need_no_consent(agent):
+    status, text = await agent.admin("PUT", VOLUME, body(ExternalID="later"))
     assert (status, "could not be found" in text) == (400, True)
-    status, answer = await agent.admin("PUT", VOLUME, body(ExternalID="later"))
-    assert (status, "its plugin objects" in answer["Warnings"]) == (200, True)
+    assert (await agent.admin("GET", VOLUME))[0] == 404
+    disk = await registered(agent)
     agent.drivers["p"].calls.clear()
-    status, answer = await agent.admin("PUT", VOLUME, body(ExternalID="later", Secrets={"key": "new"}))
+    status, answer = await agent.admin("PUT", VOLUME, body(ExternalID=disk.id, Secrets={"key": "new"}))
     assert (status, answer["Warnings"], agent.drivers["p"].calls) == (200, "", [])
+
+
+async def test_an_expansion_that_the_driver_refuses_fails_the_register(agent):
+    disk = await registered(agent, Capacity=100)
+    agent.faults["ControllerExpandVolume"] = ("OUT_OF_RANGE", "too large", False)
+    status, text = await agent.admin("PUT", VOLUME, body(RequestedCapacityMin=400, Context={"a": "b"}))
+    assert (status, "too large" in text, "other changes are stored" in text, disk.size) == (400, True, True, 100)
+    assert (await agent.admin("GET", VOLUME))[1]["Context"] == {"a": "b"}
 
 
 async def test_a_driver_that_cannot_validate_causes_no_warning_and_a_silent_no_does(agent):
     agent.faults["ValidateVolumeCapabilities"] = ("UNIMPLEMENTED", "", False)
-    assert (await agent.admin("PUT", f"{VOLUME}?strict=true", body(ExternalID="x")))[1]["Warnings"] == ""
+    assert (await agent.admin("PUT", VOLUME, body(ExternalID="x")))[1]["Warnings"] == ""
     agent.faults.clear()
     agent.drivers["p"].ValidateVolumeCapabilities = lambda request: {}
     assert "doesn't confirm" in (await agent.admin("PUT", "/v1/volume/csi/w", body("w", ExternalID="y")))[1]["Warnings"]
 
 
-async def test_a_register_does_not_wait_for_a_driver_that_hangs(agent, monkeypatch):
-    monkeypatch.setattr("volstore.api.lifecycle.registering._QUESTION_SECONDS", 0.005)
+async def test_a_register_succeeds_although_the_driver_hangs(agent, monkeypatch):
+    monkeypatch.setattr("volstore.api.lifecycle.learning.SECONDS", 0.005)
     agent.open.clear()
     status, answer = await agent.admin("PUT", VOLUME, body(ExternalID="x"))
     assert (status, "didn't answer in time" in answer["Warnings"]) == (200, True)
@@ -47,12 +55,12 @@ async def test_a_register_does_not_wait_for_a_driver_that_hangs(agent, monkeypat
 
 async def test_the_driver_is_asked_for_the_capacity_before_a_disk_grows(agent):
     disk = await registered(agent, RequestedCapacityMin=10)
-    assert (await agent.admin("PUT", f"{VOLUME}?strict=true", body(RequestedCapacityMin=20)))[0] == 200
+    assert (await agent.admin("PUT", VOLUME, body(RequestedCapacityMin=20)))[0] == 200
     assert (disk.size, (await agent.admin("GET", VOLUME))[1]["Capacity"]) == (100, 100)
     disk.size = 300  # by the storage's own tools
     _, answer = await agent.admin("PUT", f"{VOLUME}/expand", {"RequestedCapacityMin": 200})
     assert (disk.size, answer["Volumes"][0]["Capacity"], answer["Operations"]) == (300, 300, [])
-    assert (await agent.admin("PUT", f"{VOLUME}?strict=true", body(RequestedCapacityMin=400)))[0] == 200
+    assert (await agent.admin("PUT", VOLUME, body(RequestedCapacityMin=400)))[0] == 200
     assert disk.size == 400
 
 
@@ -91,7 +99,8 @@ async def test_another_namespace_gains_no_right_by_registering_a_disk(agent, mad
     async def status(method, path, sent=None):
         return (await agent.admin(method, f"{path}?namespace=other", sent, stranger))[0]
 
-    assert await status("PUT", VOLUME, body(ExternalID=disk)) == 200
+    assert await status("PUT", VOLUME, body(ExternalID=disk)) == 403
+    assert (await agent.admin("PUT", f"{VOLUME}?namespace=other", body(ExternalID=disk)))[0] == 200
     assert (await agent.admin("DELETE", VOLUME))[0] == 200
     assert [
         await status("PUT", f"{VOLUME}/expand", {"RequestedCapacityMin": 200}),

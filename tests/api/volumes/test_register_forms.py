@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import replace
 from io import BytesIO
 
@@ -37,7 +38,9 @@ async def read(api: Api):
 
 
 async def warnings(api: Api, given, query=""):
-    status, _, answer = await api.do("PUT", f"/v1/volumes{query}", json=given)
+    status, _, answer = await api.do(
+        "PUT", f"/v1/volumes{query}", json=given if "Volumes" in given else {"Volumes": [given]}
+    )
     assert status == 200, answer
     return answer["Warnings"]
 
@@ -187,17 +190,15 @@ async def put_many(api: Api, name, rows, **options):
     return (await api.do("PUT", f"/v1/{name.lower()}", data=body, **options))[::2]
 
 
-@pytest.mark.parametrize(("count", "context"), [(1001, {}), (800, {"a": "x" * 1500})])
-async def test_a_large_batch_is_checked_whole_and_written_in_pieces(ready: Api, count, context):
+@pytest.mark.parametrize(("count", "context", "refused"), [(1001, {}, 400), (800, {"a": "x" * 1500}, 413)])
+async def test_a_batch_that_is_too_large_for_one_write_is_refused(ready: Api, count, context, refused):
     rows = [{"ID": f"v{n}", "PluginID": "plugin-id1", **MODES, "Context": context} for n in range(count)]
-    for flawed in ({**rows[0], "ID": "last", "PluginID": "none"}, rows[0]):
-        assert (await put_many(ready, "Volumes", [*rows, flawed]))[0] == 400
-        assert ready.registry.state.volume_count() == 0
-    for _ in range(2):
-        status, answer = await put_many(ready, "Volumes", rows, headers={**ONLY_NEW, "Idempotency-Key": "k"})
-        assert (status, [row["ID"] for row in answer["Volumes"]]) == (200, [row["ID"] for row in rows])
-    assert (await put_many(ready, "Volumes", rows, headers=ONLY_NEW))[0] == 412
-    assert (await put_many(ready, "Volumes", rows))[0] == 200
+    status, text = await put_many(ready, "Volumes", rows)
+    assert (status, ready.registry.state.volume_count()) == (refused, 0)
+    most = int(re.search(r"(\d+) (are taken|at once)", text)[1])
+    index = ready.registry.state.index
+    assert (await put_many(ready, "Volumes", rows[:most]))[0] == 200
+    assert (ready.registry.state.index, ready.registry.state.volume_count()) == (index + 1, most)
 
 
 @pytest.mark.usefixtures("no_wait_for_a_leader")
@@ -210,8 +211,9 @@ async def test_a_large_batch_that_stops_says_how_far_it_came(ready: Api, monkeyp
         return outcome
 
     monkeypatch.setattr(ready.registry, "submit", once)
-    status, text = await put_many(ready, "Volumes", [volume(f"v{n}") for n in range(1001)])
-    assert (status, f"its first {ready.registry.state.volume_count()} rows are done" in text) == (503, True)
+    status, text = await put_many(ready, "Allocations", [stub(f"b{n}") for n in range(1001)])
+    stored = len(list(ready.registry.state.allocations("b")))
+    assert (status, f"its first {stored} rows are done" in text) == (503, True)
 
 
 async def test_a_large_report_stores_all_sound_allocations(ready: Api):
@@ -225,11 +227,9 @@ async def test_a_large_report_stores_all_sound_allocations(ready: Api):
     assert [one["ID"] for one in answer["Refused"]] == ["odd", "a1"]
 
 
-async def test_only_management_sends_large_batches(guarded: Api):
-    writer = client(guarded, 1, 'namespace "default" { policy = "write" }\nplugin { policy = "read" }')
+async def test_not_even_management_sends_more_volumes_than_one_write_takes(guarded: Api):
     rows = [volume(f"v{n}") for n in range(1001)]
-    answers = [await put_many(guarded, "Volumes", rows, **with_token(secret)) for secret in (writer, MANAGEMENT)]
-    assert [status for status, _ in answers] == [400, 200]
+    assert (await put_many(guarded, "Volumes", rows, **with_token(MANAGEMENT)))[0] == 400
 
 
 async def test_no_other_error_of_a_read_looks_like_a_404(guarded: Api):

@@ -27,10 +27,11 @@ async def put(api):
 @pytest.mark.parametrize(
     ("query", "given", "secrets", "context"),
     [
-        ("", {}, {}, OLD),
+        ("", {}, OLD, OLD),
+        ("", {"Secrets": {}}, {}, OLD),
         ("keep_secrets=true", {}, OLD, OLD),
         ("keep_secrets=true", {"Secrets": NEW}, NEW, OLD),
-        ("", {"Context": {}}, {}, {}),
+        ("", {"Context": {}}, OLD, {}),
     ],
 )
 async def test_a_register_keeps_and_removes_what_the_request_says(api, put, query, given, secrets, context):
@@ -45,7 +46,7 @@ async def test_a_volume_is_not_overwritten_by_a_request_for_a_new_one_or_for_ano
     assert (api.registry.state.volume_count(), api.registry.state.volume("default", "v").secrets) == (1, OLD)
 
 
-@pytest.mark.parametrize("others", [0, 1001])
+@pytest.mark.parametrize("others", [0, 999])
 async def test_the_last_volume_of_a_batch_gets_its_facts_and_keeps_its_secrets(api, put, others):
     last = volume("v", Context={}, Protected=True, Failover="automatic")
     batch, key = [*(volume(f"v{n}") for n in range(others)), last], {"Idempotency-Key": "once"}

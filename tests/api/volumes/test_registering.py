@@ -31,7 +31,7 @@ async def test_the_namespace_in_a_body_wins_and_otherwise_the_requests_counts(ap
         api.registry.apply(PutNamespace(name))
     given = volume("v", Namespace="prod", ExternalID="")
     path = "/v1/volume/csi/v?namespace=test"
-    for body in ({"Volumes": [given], "Namespace": "", "Region": "", "SecretID": ""}, given):
+    for body in (given, {"Volumes": [given], "Namespace": "", "Region": "", "SecretID": ""}):
         status, _, answer = await api.do("PUT", path, json=body)
         assert (status, answer["Volumes"][0]["Namespace"]) == (200, "prod")
     assert (await put(api, volume("w", Namespace=""), path="/v1/volume/csi/w?namespace=test"))[0] == 200
@@ -90,7 +90,7 @@ async def test_a_risk_that_a_user_should_know_is_warned_of(api: Api) -> None:
     _, answer = await put(api, volume("w", ExternalID="v", RequestedCapabilities=[mode], **unused))
     assert answer["Warnings"] == (
         '2 warning(s):\n\n* volume "w": volume "v" of namespace "default" of the same plugin has the external ID "v" '
-        "too: two writers of one disk destroy each other's data, and claims on one volume don't count for the other\n"
+        "too: both name the same disk, so a claim on one volume may keep the other from being claimed\n"
         '* volume "w": access mode "single-node-reader" is none of CSI\'s, and is read as "single-node-reader-only"'
     )
     _, answer = await put(
@@ -107,8 +107,11 @@ async def test_a_risk_that_a_user_should_know_is_warned_of(api: Api) -> None:
 
 async def test_a_volume_in_a_namespace_that_the_caller_may_not_see_is_not_named(guarded: Api) -> None:
     await put(guarded, volume("hidden", ExternalID="disk"), **with_token("11111111-1111-1111-1111-111111111111"))
-    token = with_token(client(guarded, 3, TO_WRITE_PROD))
-    _, answer = await put(guarded, volume("new", Namespace="prod", ExternalID="disk"), **token)
+    token, alias = with_token(client(guarded, 3, TO_WRITE_PROD)), volume("new", Namespace="prod", ExternalID="disk")
+    status, text = await put(guarded, alias, **token)
+    assert (status, "namespace that owns" in text, "hidden" in text) == (403, True, False)
+    await put(guarded, alias, **with_token("11111111-1111-1111-1111-111111111111"))
+    _, answer = await put(guarded, alias, **token)
     assert 'volume "new": a volume of another namespace of the same plugin' in answer["Warnings"]
     assert "hidden" not in answer["Warnings"]
 

@@ -157,10 +157,6 @@ async def test_registering_what_was_read_keeps_what_reads_hide(
     assert (again.code, again.stderr) == (0, "")
     assert (after.secrets, after.mount_options) == ({"key": "hidden"}, before.mount_options)
 
-    without = FULL.replace('secrets { key = "hidden" }', "").encode()
-    assert "its secrets are removed" in (await cli("volume", "register", "-", stdin=without)).stderr
-    assert (await cli("volume", "register", "-", stdin=without)).stderr == ""
-
 
 @pytest.mark.parametrize("name", ["db.hcl", "db.json"])
 async def test_an_export_makes_no_folder_with_the_name_of_a_file(cli: Cli, name: str) -> None:

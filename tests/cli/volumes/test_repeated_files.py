@@ -1,4 +1,4 @@
-"""A volume file that is used again removes what it leaves out, and the command says so."""
+"""A volume file that is used again keeps what it leaves out."""
 
 from dataclasses import replace
 
@@ -18,12 +18,12 @@ def file(*lines):
 
 
 @pytest.mark.parametrize("verb", ["create", "register"])
-async def test_removed_secrets_and_mount_options_are_named_once(cli, cluster, verb):
+async def test_only_empty_blocks_remove_secrets_and_mount_options(cli, cluster, verb):
     assert "Warning" not in (await cli("volume", "create", "-", stdin=file(SECRETS, FLAGS))).stderr
-    for times in (1, 0):
-        again = await cli("volume", verb, "-", stdin=file())
-        said = [again.stderr.count(f"its {what} are removed") for what in ("secrets", "mount options")]
-        assert (again.code, said) == (0, [times, times])
+    for lines, stay in (([], True), (["keep_secrets = true"], True), (["secrets {}", "mount_options {}"], False)):
+        assert (await cli("volume", verb, "-", stdin=file(*lines))).code == 0
+        row = cluster.api.registry.state.volume("default", "db")
+        assert (bool(row.secrets), bool(row.mount_options)) == (stay, stay)
 
 
 async def test_with_strict_register_a_create_can_be_repeated_but_removes_no_secrets(cli, monkeypatch):
@@ -36,6 +36,6 @@ async def test_with_strict_register_a_create_can_be_repeated_but_removes_no_secr
                 await cli("volume", "create", "-", stdin=file(*lines))
                 for lines in ([SECRETS], [SECRETS], [], ["keep_secrets = true"], [SECRETS, FLAGS])
             ]
-        assert [result.code for result in results] == [0, 0, 1, 0, 0]
-        assert ["strict_register" in result.stderr for result in results] == [False, False, True, False, True]
+        assert [result.code for result in results] == [0] * 5
+        assert ["strict_register" in result.stderr for result in results] == [False, False, False, False, True]
         assert api.registry.state.volume("default", "db").secrets == {"key": "hush"}

@@ -123,7 +123,10 @@ async def test_a_file_from_before_a_revert_is_outdated(run, cli, is_destroyed):
     assert 'present data is on "pid-3"' in refused.stderr
     await run("deregister db")
     applied = await cli("volume", "apply", "-", stdin=file.encode())
-    assert 'outdated disk "pid-1", and the data that it last had is on "pid-3"' in applied.stderr
+    if is_destroyed:
+        assert (applied.code, 'volume "pid-1" could not be found' in applied.stderr) == (1, True)
+    else:
+        assert 'outdated disk "pid-1", and the data that it last had is on "pid-3"' in applied.stderr
 
 
 async def test_a_file_with_a_source_names_the_kept_disk(run, cli):
@@ -167,7 +170,8 @@ async def test_a_full_namespace_says_what_it_forgets_and_what_fills_it(small_quo
 
     async def job(id, verb):
         volume = {"ID": id, "Name": id, "PluginID": "p", "Secrets": {"key": "x" * 4000}, **WRITABLE}
-        body = volume | {"ExternalID": id} if not verb else volume
+        driver = cluster.drivers["p"]
+        body = volume if verb else volume | {"ExternalID": driver._new(driver.disks, id, 100).id}
         status, answer = await cluster.admin("PUT", f"/v1/volume/csi/{id}{verb}", {"Volumes": [body]}, secret)
         await cluster.admin("DELETE", f"/v1/volume/csi/{id}", secret=secret)
         return status, str(answer)

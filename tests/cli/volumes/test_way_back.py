@@ -91,11 +91,10 @@ async def test_the_cancel_of_a_detach_leaves_a_create_alone(run, cli, cluster):
     await run(f"operation wait {operation_id}")
 
 
-async def test_the_python_client_registers_strictly(cluster):
+async def test_the_python_client_raises_the_plugins_objection(cluster):
     volume = {"ID": "db", "PluginID": "p", "ExternalID": "nowhere", **WRITABLE}
     with pytest.raises(HttpError, match="could not be found"):
-        await asyncio.to_thread(SyncClient().register, volume, strict=True)
-    await asyncio.to_thread(SyncClient().register, volume)
+        await asyncio.to_thread(SyncClient().register, volume)
 
 
 async def test_snapshots_of_an_unknown_plugin_need_a_word(run, cluster):

@@ -42,11 +42,8 @@ def test_one_disk_is_written_on_one_node_whichever_have_agents_and_whatever_it_i
     machine = fleet(disk("v", WRITER), disk("w", WRITER))
     assert use(machine, names[0], first) == ""
     refusal = use(machine, names[1], second)
-    if (first, second, names) == ("web-n2", "web-n1", "vw"):
-        assert refusal == ""  # no agent has a part in it: two volumes are two, as ever
-    else:
-        assert "one node at a time" in refusal
-        assert "n2" in refusal or "m1" in refusal
+    assert "one node at a time" in refusal
+    assert "n2" in refusal or "m1" in refusal
 
 
 @pytest.mark.parametrize("access", ["single-node-single-writer", "multi-node-single-writer"])

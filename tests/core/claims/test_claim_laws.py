@@ -177,6 +177,30 @@ def test_no_interleaving_breaks_what_an_access_mode_promises(mode: str, commands
         check(machine.state)
 
 
+_names = st.sampled_from(("v", "alias"))
+_by_either_name = st.one_of(
+    st.builds(claim_volume, st.just("default"), _names, _ids, st.sampled_from((READ, WRITE, WRITE))),
+    st.builds(claim_volume, st.just("default"), _names, _ids, st.sampled_from((READ, WRITE, WRITE))),
+    st.builds(claim_volume, st.just("default"), _names, _ids, st.just(RELEASE), st.integers(0, 3)),
+    _commands,
+)
+
+
+@settings(max_examples=200, deadline=None)
+@given(st.sampled_from(ACCESS_MODES), st.sampled_from(ACCESS_MODES), st.lists(_by_either_name, max_size=30))
+def test_a_second_name_breaks_no_promise_of_either_access_mode(mode: str, other: str, commands: list[Command]) -> None:
+    machine = prepared(mode)
+    machine.register(volume("alias", external_id="ext-v", access_mode=other))
+    for command in commands:
+        machine.do(command)
+        used = [found for found in machine.state.volumes(VolumeQuery(None)) if found.in_use]
+        nodes = {claim.node_id for found in used for claim in claims_of(found)}
+        writers = {id for found in used for id in found.write_claims}
+        for found in used:
+            assert len(nodes) <= 1 or found.access_mode not in SINGLE_NODE_MODES, "claims from two nodes"
+            assert len(writers) <= 1 or found.access_mode != "multi-node-single-writer", "two writers"
+
+
 @settings(max_examples=100, deadline=None)
 @given(sequences)
 def test_the_same_holds_among_all_other_commands(steps: list[Step]) -> None:

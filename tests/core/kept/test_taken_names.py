@@ -2,7 +2,7 @@
 
 from tests.core.kept.conftest import Site
 from tests.core.lifecycle.fleet import wanted
-from tests.core.machine import Machine, fingerprint
+from tests.core.machine import fingerprint
 from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.facts.commands import SetFacts
 from volstore.core.facts.values import own_facts
@@ -97,19 +97,11 @@ def test_a_file_that_gets_another_disk_than_the_kept_one_is_refused():
     assert site.read() == "rows"
 
 
-def test_a_registry_without_node_agents_keeps_nothing():
-    machine = Machine()
-    machine.report("n1", node_plugins={"p": fingerprint()})
-    machine.done(RegisterVolumes((wanted("db", external_id="x"),)))
-    machine.done(DeregisterVolume(*DB))
-    assert not machine.state.kept
-
-
-def test_a_volume_that_only_a_scheduler_mounts_is_not_kept(site):
+def test_a_volume_that_only_a_scheduler_mounts_is_kept_too(site):
     site.report("n9", node_plugins={"other": fingerprint()})
     site.done(RegisterVolumes((wanted("db", plugin_id="other", external_id="x"),)))
     site.done(DeregisterVolume(*DB))
-    assert site.kept() == []
+    assert site.kept() == [("db", "deregistered")]
 
 
 def test_a_rebuilt_cluster_creates_nothing_at_first_use_while_a_host_may_have_the_name(site):

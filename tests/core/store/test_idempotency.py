@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.core.machine import SECOND, Machine, machine_with_plugin, put_volumes, volume
+from volstore.core.kept.commands import ForgetKept
 from volstore.core.store import outcomes
 from volstore.core.store.outcomes import Idempotency
 from volstore.core.volumes.commands import DeregisterVolume
@@ -129,7 +130,8 @@ def test_a_restored_machine_forgets_the_same_keys_at_the_same_commands(monkeypat
 def test_outcomes_keep_no_secret_of_the_request() -> None:
     machine = machine_with_plugin()
     machine.do(put_volumes("default", (volume(secrets={"password": "xyzzy"}),)), key=KEY)
-    machine.do(DeregisterVolume("default", "v"))
+    machine.done(DeregisterVolume("default", "v"))
+    machine.done(ForgetKept("default", "v"))
     assert b"xyzzy" not in b"".join(machine.fsm.capture().chunks())
 
 

@@ -78,8 +78,7 @@ def test_the_same_again_is_good_and_absent_is_as_it_was(given: Volume, used: boo
     after = machine.volume("v")
     moved = {"modify_index", "touch_index", "modify_time"}
     changed = {name for name in before.__struct_fields__ if getattr(before, name) != getattr(after, name)}
-    # Only secrets are replaced as given, even by none.
-    assert changed == (moved if given is FULL else {*moved, "secrets"})
+    assert changed == moved
     assert dates(after)[1] == machine.clock
     assert after.in_use is used
 
@@ -127,7 +126,6 @@ def test_a_field_that_names_or_makes_the_storage_stays(changes: dict[str, object
     "changes",
     [
         {"secrets": {"password": "new"}},
-        {"secrets": {}},
         {"context": {"share": "b"}},
         {"requested_capabilities": (WRITER, SHARED)},
         {"requested_capacity_min": 7 * 10**9},
@@ -155,7 +153,7 @@ def test_a_secret_that_is_rotated_is_replaced(changes: dict[str, object], used: 
             "volume requested capabilities update was not compatible with existing capability in use "
             "(single-node-writer file-system)",
         ),
-        ({"mount_options": None}, "can not update mount options while volume is in use"),
+        ({"mount_options": MountOptions()}, "can not update mount options while volume is in use"),
         (
             {"mount_options": MountOptions("xfs", ("user=xyzzy",))},
             "can not update mount options while volume is in use",
@@ -171,7 +169,7 @@ def test_a_setting_that_a_mount_relies_on_changes_only_while_nobody_holds_the_vo
     machine.done(ReleaseClaim("default", "v", "a1", 3))
     assert merge(machine, but(FULL, **changes)) == (200, "")
     row = machine.volume("v")
-    assert {name: getattr(row, name) for name in changes} == changes
+    assert {name: getattr(row, name) or MountOptions() for name in changes} == changes
     assert row.access_mode == row.requested_capabilities[0].access_mode
 
 
@@ -309,10 +307,12 @@ def test_an_update_keeps_secrets_that_it_does_not_give() -> None:
 
 @pytest.mark.parametrize("keeps", [True, False])
 @pytest.mark.parametrize("secrets", [{"password": "new"}, {}])
-def test_secrets_are_kept_only_on_request_and_if_none_are_given(keeps, secrets):
-    machine = registered(used=True)
-    machine.done(RegisterVolumes((but(FULL, secrets=secrets),), keep_secrets=keeps))
+def test_below_level_15_secrets_stay_only_on_request_and_mount_options_never(keeps, secrets):
+    machine = machine_with_plugin(14)
+    machine.done(RegisterVolumes((FULL,)))
+    machine.done(RegisterVolumes((but(FULL, secrets=secrets, mount_options=None),), keep_secrets=keeps))
     assert machine.volume("v").secrets == (FULL.secrets if keeps and not secrets else secrets)
+    assert machine.volume("v").mount_options is None
 
 
 @pytest.mark.parametrize("ids", ["v", "vw", "wv", "uvw"])

@@ -96,7 +96,11 @@ def test_a_register_that_may_only_create_changes_nothing_if_one_volume_exists(st
     ],
 )
 def test_which_changes_could_send_the_stored_secrets_to_another_server(changes, empty, moves):
-    assert moves_kept_secrets(registered().state, replace(GIVEN, **{"secrets": {}} | changes), empty) == moves
+    given = replace(GIVEN, **{"secrets": {}} | changes)
+    assert (
+        moves_kept_secrets(registered().state, given, RegisterVolumes((given,), empty={("default", given.id): empty}))
+        == moves
+    )
 
 
 def test_a_register_neither_resizes_a_disk_that_was_made_here_nor_takes_one_that_is_being_deleted():

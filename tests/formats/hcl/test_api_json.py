@@ -94,7 +94,7 @@ def test_a_field_that_a_status_hides_is_warned_of() -> None:
     file = read(VOLUME | COMPUTED | {"Secrets": None, "MountOptions": None})
     assert file.volumes == [{key: value for key, value in VOLUME.items() if key not in ("Secrets", "MountOptions")}]
     assert file.warnings == [
-        'volume "v" comes from an answer that hides mount options: it is registered with none, unless you add them'
+        'volume "v" comes from an answer that hides mount options: if it is new, it gets none, unless you add them'
     ]
     assert read(VOLUME | {"Secrets": None}).warnings == []
 

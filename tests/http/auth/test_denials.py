@@ -38,7 +38,8 @@ async def guarded() -> AsyncIterator[Api]:
             "PUT",
             "/v1/volume/csi/x",
             {"Volumes": [volume("x")]},
-            'csi-write-volume in the namespace of each volume, and plugin { policy = "read" }',
+            "csi-write-volume in the namespace of each volume and in the namespace that owns a new volume's disk, and "
+            'plugin { policy = "read" }; csi-mount-volume to change the context or the mount flags while secrets stay',
         ),
         (
             "GET",

@@ -14,7 +14,7 @@ from tests.http.conftest import Api, volume
 from volstore.api.nodes.body import read_node
 from volstore.api.volumes.body import read_volumes
 from volstore.core.store.errors import ApiError
-from volstore.core.volumes.rows import Topology
+from volstore.core.volumes.rows import MountOptions, Topology
 
 PATH = "/v1/volume/csi/v"
 
@@ -145,7 +145,7 @@ def test_a_field_that_go_clients_send_besides_is_no_mistake() -> None:
             A_field_of_a_newer_client=None,
         )
     )
-    assert (read.topologies, read.mount_options, read.secrets, read.create_index) == ((), None, {}, 0)
+    assert (read.topologies, read.mount_options, read.secrets, read.create_index) == ((), MountOptions(), {}, 0)
     assert read.namespace == "elsewhere"
 
 

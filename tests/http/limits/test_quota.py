@@ -40,8 +40,11 @@ async def test_volumes_fill_their_own_namespace_until_some_are_removed(api: Api)
     index = api.registry.state.index
     status, _, text = await api.do("PUT", "/v1/volumes", json=volume("more"), **with_token(writer))
     assert (status, "limits_namespace_bytes" in text, api.registry.state.index) == (413, True, index)
-    assert await put(api, writer, "volumes", volume("large", Secrets=MUCH)) == 413
-    assert await put(api, writer, "volumes", volume("large", Secrets={"k": "new"})) == 200
+    assert await put(api, writer, "volumes", {"Volumes": [volume("large", Secrets=MUCH)]}) == 413
+    assert (
+        await put(api, writer, "volumes", {"Volumes": [volume("large", Secrets={"k": "new"}, MountOptions=None)]})
+        == 200
+    )
     assert await put(api, writer, "volumes?namespace=prod", volume("more")) == 200
     assert await put(api, MANAGEMENT, "volumes", volume("managed")) == 200
     assert (await api.do("DELETE", "/v1/volume/csi/large", **with_token(writer)))[0] == 200
@@ -155,8 +158,11 @@ async def test_nobody_can_send_a_batch_that_holds_every_member(
         assert status == 413
         (advice,) = re.findall(rf"{name}: a batch may store \d+ {what}.*: send (\d+) at once", text)
         index = api.registry.state.index
-        assert (await api.do("PUT", path, data=BytesIO(body), **with_token(MANAGEMENT)))[0] == 200
-        assert api.registry.state.index >= index + 4  # in pieces
+        status = (await api.do("PUT", path, data=BytesIO(body), **with_token(MANAGEMENT)))[0]
+        if name == "Volumes":
+            assert (status, api.registry.state.index) == (413, index)
+        else:
+            assert (status, api.registry.state.index >= index + 4) == (200, True)  # in pieces
         fewer = json.dumps({name: rows[: int(advice)]}).encode()
         assert (await api.do("PUT", path, data=BytesIO(fewer), **with_token(MANAGEMENT)))[0] == 200
 
@@ -167,7 +173,7 @@ async def test_long_histories_count_in_what_a_batch_rewrites(api: Api, monkeypat
     for _ in range(2):
         assert await put(api, MANAGEMENT, "volumes", batch) == 200
     for context in (MUCH, {"a": "little"}) * 5:
-        assert await put(api, MANAGEMENT, "volumes", volume("a", Context=context)) == 200
+        assert await put(api, MANAGEMENT, "volumes", {"Volumes": [volume("a", Context=context)]}) == 200
     assert await put(api, MANAGEMENT, "volumes", batch) == 413
 
 

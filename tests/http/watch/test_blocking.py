@@ -22,7 +22,7 @@ async def test_a_removed_volume_wakes_its_reader_with_404_and_the_new_index(api:
     index = str(api.registry.state.index)
     assert (status, headers["X-Nomad-Index"]) == (404, index)
     assert text.startswith("volume not found: it was deregistered at ")
-    assert text.endswith(f"Z (index {index})")
+    assert text.endswith(f"Z (index {index}); its disk is still there: volstore volume restore -- v")
 
 
 async def test_a_read_of_an_unknown_volume_waits_until_it_appears(api: Api) -> None:

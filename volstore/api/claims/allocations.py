@@ -376,6 +376,7 @@ PUT_MANY = http.Write(
     parameters=(http.NAMESPACE,),
     body=MANY,
     batch=MANY,
+    in_pieces=True,
     reply=_put_many,
 )
 DELETE = http.Write(

@@ -20,6 +20,7 @@ from volstore.api.operator import health as servers
 from volstore.api.operator.cluster_admin import ServerStatus
 from volstore.api.volumes import began_empty
 from volstore.core.attachments import problems as mounts
+from volstore.core.claims import problems as writers
 from volstore.core.failover.problems import of_failover
 from volstore.core.group_locks.problems import of_group_locks
 from volstore.core.lifecycle import problems as operations
@@ -97,6 +98,7 @@ def _key(volume: Volume) -> Key:
 
 CHECKS = [
     Check(lambda seen: servers.judge(seen.asked, seen.reports).problems if seen.asked else ()),
+    Check(lambda seen: writers.of_disks(seen.state), lambda seen, volume: writers.of_volume(seen.state, volume)),
     Check(
         lambda seen: sick_hosts.of_hosts(seen.state, seen.storages),
         lambda seen, volume: sick_hosts.of_volume(seen.state, seen.storages, volume),

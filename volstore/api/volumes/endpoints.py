@@ -12,7 +12,7 @@ from volstore.api.history import ReadPast, past_moment
 from volstore.api.host_volumes.endpoints import list_host_volumes
 from volstore.api.lifecycle import registering
 from volstore.api.volume_backups.yielding import make_way
-from volstore.api.volumes import batches, cas, registers, views
+from volstore.api.volumes import cas, registers, views
 from volstore.api.volumes.body import REGISTER
 from volstore.api.volumes.facts import FactsByVolume, with_facts
 from volstore.api.volumes.lists import ChangesView
@@ -23,6 +23,7 @@ from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.core.attachments.claiming import listed_refusal
 from volstore.core.rules import Refusal
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes, rewriting_refusal
 from volstore.http import toolkit as http
@@ -43,17 +44,15 @@ def _read(call: http.Call) -> http.Query:
 
 
 async def _register(call: http.Call) -> http.Reply:
-    given = registers.volumes_of(call)
-    command, facts = await batches.command_of(call, given) if call.cuts else registers.command_of(call, given)
+    command, facts = registers.command_of(call, registers.volumes_of(call))
+    if not call.service.registry.state.has(levels.LEFT_OUT_STAYS):
+        command = await registers.for_older_members(call, command)
     with TellingOfOtherDisks(call, command.volumes):
         try:
-            reply = await _commit_register(call, command, facts)
+            return await _commit_register(call, command, facts)
         except ApiError as error:
             error.text = registers.with_advice(call, error.text)
             raise
-    if registers.expects_new(call, given):
-        registers.warn_of_change(call, command.volumes[0], reply)
-    return reply
 
 
 async def _deregister(call: http.Call) -> http.Reply:
@@ -67,8 +66,6 @@ async def _deregister(call: http.Call) -> http.Reply:
 
 
 async def _commit_register(call: http.Call, command: RegisterVolumes, facts: FactsByVolume) -> http.Reply:
-    if call.cuts:
-        return await batches.register(call, command, facts)
     state = call.service.registry.state
     read_at = cas.read_at(call, [(volume.namespace, volume.id) for volume in command.volumes])
     if registering.asks_plugins(state, command):
@@ -155,18 +152,18 @@ REGISTER_VOLUMES = http.Write(
     route="PUT /v1/volume/csi/{id}",
     name="registerVolumes",
     before_body=may_register,
-    denial='csi-write-volume in the namespace of each volume, and plugin { policy = "read" }',
+    denial="csi-write-volume in the namespace of each volume and in the namespace that owns a new volume's disk, and "
+    'plugin { policy = "read" }; csi-mount-volume to change the context or the mount flags while secrets stay',
     summary="Register volumes, all or none",
     answer=views.RegisteredView,
     parameters=(
         http.NAMESPACE,
-        http.Parameter("keep_secrets", "An existing volume keeps its secrets if none are given.", http.BOOLEAN),
+        registers.KEEP_SECRETS,
         cas.CAS,
-        registering.STRICT,
         http.INDEX,
         http.WAIT,
     ),
-    statuses=(412,),
+    statuses=(412, 502),
     body=REGISTER,
     batch=REGISTER,
     reply=_register,

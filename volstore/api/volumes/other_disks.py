@@ -90,7 +90,9 @@ class TellingOfOtherDisks:
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
         call, volumes, state = self._call, self._volumes[:_LOOKED_AT], self._call.service.registry.state
         if error is None:
-            if state.kept.rows or state.classes.rows:
+            if not state.classes.rows:
+                volumes = [given for given in volumes if state.kept.named(given.namespace, given.id)]
+            if volumes:
                 warnings = (text for given in volumes for text in _warnings(call, given, self._before))
                 call.remarks.extend(islice(warnings, _NAMED))
         elif isinstance(error, http.Refused) and error.reason == VOLUME_EXISTS:

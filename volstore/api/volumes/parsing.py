@@ -17,10 +17,8 @@ LONGEST = 32 * 1024
 
 
 class ParsedView(View):
-    """The volumes of a file, in the form of a register's body. `Warnings` are sentences for people. If `KeepSecrets` is
-    true, register the volumes with keep_secrets=true."""
+    """The volumes of a file, in the form of a register's body. `Warnings` are sentences for people."""
 
-    keep_secrets: bool
     volumes: list[dict[str, Any]]
     warnings: list[str]
 
@@ -48,7 +46,7 @@ def _parsed(call: http.Call) -> http.Reply:
         parsed = volume_file.parse(body.source, "file")
     except volume_file.VolumeFileError as error:
         raise ApiError(400, f"validation: {error}") from None
-    return http.Reply(json=http.Json(encode(ParsedView(parsed.keeps_secrets, parsed.volumes, parsed.warnings))))
+    return http.Reply(json=http.Json(encode(ParsedView(parsed.volumes, parsed.warnings))))
 
 
 PARSE = http.Admin(

@@ -53,6 +53,8 @@ class Registered:
             self._views += encode(view)
             if asked not in ("", http.EVERY, row.namespace):
                 texts.append((row.id, volume_body.other_namespace(row.namespace, asked)))
+            if row.create_index != row.modify_index:
+                texts += [(row.id, text) for text in volume_body.unseen(self._call, given, row, row.modify_index)]
             for text in volume_body.of(state, given, row, visible, view.schedulable):
                 texts.append((row.id, text))
 

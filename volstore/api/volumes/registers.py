@@ -3,21 +3,31 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TypeVar
 
 from msgspec.structs import astuple, replace
 
 from volstore.api.volumes.body import Single, WithMore, read_volumes
 from volstore.api.volumes.facts import FactsByVolume
-from volstore.core.store.errors import ApiError
+from volstore.core.lifecycle.commands import CreateVolumes
+from volstore.core.state import State
+from volstore.core.store import levels
+from volstore.core.store.errors import ApiError, NotKnownToAll
 from volstore.core.volumes.commands import RegisterVolumes
 from volstore.core.volumes.merging import STRICT_REGISTER
-from volstore.core.volumes.rows import Key, Volume
+from volstore.core.volumes.registration import Registration
+from volstore.core.volumes.rows import REDACTED, Key, Volume
 from volstore.core.volumes.validation import merge_form_refusal
 from volstore.core.wording import with_cure
 from volstore.http import toolkit as http
 from volstore.protocol.volume_facts import FAILOVER
 
+R = TypeVar("R", bound=Registration)
+
 MISSING_ID = "missing volume ID"
+KEEP_SECRETS = http.Parameter(
+    "keep_secrets", "Even empty Secrets remove no secrets. Servers of 0.7 keep secrets only with this.", http.BOOLEAN
+)
 _HOW_TO_CHANGE = (
     'To change the volume, add ?cas=INDEX with the ModifyIndex that a read shows, or send it as {"Volumes": [...]}'
 )
@@ -55,29 +65,58 @@ def _has_modes(volume: Volume) -> bool:
 
 def command_of(call: http.Call, given: Sequence[Volume]) -> tuple[RegisterVolumes, FactsByVolume]:
     """Make the command that registers `given`. The facts of these volumes are returned beside it."""
-    volumes, empty, failover, facts = placed(given, call.query.namespace)
-    return RegisterVolumes(volumes, call.query.flag("keep_secrets"), _if_exists(call, given), empty, failover), facts
+    volumes, empty, failover, facts = placed(given, call)
+    return RegisterVolumes(volumes, True, _if_exists(call, given), empty, failover), facts
 
 
 def _if_exists(call: http.Call, given: Sequence[Volume]) -> int:
-    """Return the status with which an existing volume is refused, or 0 if the register may change it."""
-    if call.only_if_absent:
-        return 412
-    strictness = call.service.settings.strict_register
-    return 409 if strictness is True or (strictness and expects_new(call, given)) else 0
-
-
-def expects_new(call: http.Call, given: Sequence[Volume]) -> bool:
-    """Tell whether the caller expects that the volume doesn't exist yet.
+    """Return the status with which an existing volume is refused, or 0 if the register may change it.
 
     The Volumes API page calls a second register an error, while Nomad's clients change a volume in that way. Only the
     page sends a single volume as the body, so the body's form tells what the caller expects.
     """
-    return isinstance(given, Single) and not call.query.given("cas")
+    if call.only_if_absent:
+        return 412
+    expects_new = isinstance(given, Single) and not call.query.given("cas")
+    return 409 if expects_new or call.service.settings.strict_register else 0
+
+
+async def for_older_members(call: http.Call, command: R) -> R:
+    """Spell out what stays, because below `levels.LEFT_OUT_STAYS` an applier removes mount options that are left out,
+    and keeps the secrets of all volumes of a command or of none. Raises ApiError if that can't be done."""
+    if command.if_exists:
+        return command
+    removing = [given for given in command.volumes if command.removes_secrets(given)]
+    if removing and all(given.secrets or command.removes_secrets(given) for given in command.volumes):
+        command, removing = replace(command, keep_secrets=False), []
+    if not removing and all(given.mount_options is not None for given in command.volumes):
+        return command
+    await call.barrier()
+    state = call.service.registry.state
+    if state.has(levels.LEFT_OUT_STAYS):
+        return command
+    if any((stored := state.volume(given.namespace, given.id)) and stored.secrets for given in removing):
+        raise NotKnownToAll(
+            "until every server is upgraded, a request can't remove the secrets of one volume and keep those of "
+            "another: send these volumes in separate requests"
+        )
+    classes = command.classes if isinstance(command, CreateVolumes) else {}  # A class gives its own mount options.
+    volumes = (
+        given if (given.namespace, given.id) in classes else _with_mount_options(state, given)
+        for given in command.volumes
+    )
+    return replace(command, volumes=tuple(volumes))
+
+
+def _with_mount_options(state: State, given: Volume) -> Volume:
+    stored = state.volume(given.namespace, given.id)
+    if given.mount_options is not None or stored is None or (options := stored.mount_options) is None:
+        return given
+    return replace(given, mount_options=replace(options, mount_flags=(REDACTED,) if options.mount_flags else ()))
 
 
 def placed(
-    given: Sequence[Volume], namespace: str
+    given: Sequence[Volume], call: http.Call
 ) -> tuple[tuple[Volume, ...], dict[Key, tuple[str, ...]], dict[Key, str], FactsByVolume]:
     """Give each volume of a body its namespace, and split off what its row doesn't hold.
 
@@ -85,12 +124,16 @@ def placed(
     Failover is separate because the register's command has a field for it. As in Nomad since 1.3, a volume goes to the
     namespace that it names, and otherwise to the request's.
     """
-    volumes = tuple([volume if volume.namespace else replace(volume, namespace=namespace) for volume in given])
+    volumes = tuple(
+        [volume if volume.namespace else replace(volume, namespace=call.query.namespace) for volume in given]
+    )
     more = {(volume.namespace, volume.id): volume for volume in volumes if isinstance(volume, WithMore)}
     if not more:
         return volumes, {}, {}, {}
     volumes = tuple([Volume(*astuple(volume)[: len(Volume.__struct_fields__)]) for volume in volumes])
     empty = {key: volume.empty for key, volume in more.items() if volume.empty}
+    if call.query.flag("keep_secrets"):
+        empty = {key: tuple(name for name in names if name != "secrets") for key, names in empty.items()}
     facts = {key: dict(volume.facts) for key, volume in more.items()}
     failover = {key: values.pop(FAILOVER.name) for key, values in facts.items() if FAILOVER.name in values}
     return volumes, empty, failover, {key: values for key, values in facts.items() if values}
@@ -99,14 +142,6 @@ def placed(
 def with_advice(call: http.Call, refusal: str) -> str:
     """Add to the text of a refusal what the caller can do about it."""
     text = with_cure(refusal)
-    if call.service.settings.strict_register == "single" and text.endswith(STRICT_REGISTER):
-        return f"{text}. {_HOW_TO_CHANGE}"
+    if text.endswith(STRICT_REGISTER) and not call.service.settings.strict_register:
+        return f"{text.removesuffix(f', and {STRICT_REGISTER}')}. {_HOW_TO_CHANGE}"
     return text
-
-
-def warn_of_change(call: http.Call, given: Volume, reply: http.Reply) -> None:
-    """Say in a header that the register has changed an existing volume. The answer's body stays as Nomad's."""
-    row = call.service.registry.state.volume(given.namespace, given.id)
-    if row is not None and row.create_index < int(reply.headers["X-Nomad-Index"]):
-        text = "this volume existed already, and the register has changed it; If-None-Match: * would have refused that"
-        reply.headers = {**reply.headers, http.WARNING: text}

@@ -313,7 +313,7 @@ def _read_wanted(client: SyncClient, wanted: set[str]) -> list[dict[str, Any]]:
     with failing("exporting volumes"):
         keys: list[Key] = sorted((row["Namespace"], row["ID"]) for row in listed(client, "/v1/volumes", type="csi"))
         found = read_definitions(client, [key for key in keys if not wanted or key[1] in wanted])
-    return [volume | {"Secrets": None} for volume in found.values()]
+    return list(found.values())
 
 
 def _with_secrets(client: SyncClient, key_file: Path | None, wanted: set[str]) -> list[dict[str, Any]]:

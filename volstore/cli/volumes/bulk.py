@@ -13,11 +13,12 @@ from http import HTTPStatus
 from itertools import groupby
 from typing import NamedTuple, TypeVar
 
-from volstore.cli.volumes.definitions import CHANGED, CREATED, SAME, Change, Key, change
+from volstore.cli.volumes.definitions import CHANGED, SAME, Change, Key, change
 from volstore.cli.volumes.operations import wait_for
 from volstore.cli.volumes.readings import Readings
 from volstore.cli_common.output import show_warnings
 from volstore.client import HttpError, OperationFailed, SyncClient, segment
+from volstore.client.exchange import keeping_secrets
 from volstore.formats.hcl.volume_file import definition
 from volstore.http.json.reader import weight_at_most
 from volstore.protocol import refusals
@@ -29,16 +30,19 @@ _MOST_ROWS, _MOST_BYTES, _MOST_VALUES = 400, 300_000, 10_000
 """These bounds keep a request within a server's limits of 1,000 rows, 1 MiB and 20,000 values. They leave a margin,
 because an allocation's IDs count twice there, and so does a row with text beyond ASCII. The rows' indexes in `cas` also
 fit into a URL of 8 KiB."""
-_MOST_EXPANDED = 100
-"""A server grows no disk for a request with more volumes than this."""
+_MOST_CHECKED = 100
+"""A server asks no plugin about a request with more volumes than this."""
 _OF_ONE_VOLUME = (
     HTTPStatus.BAD_REQUEST,
+    HTTPStatus.FORBIDDEN,
     HTTPStatus.NOT_FOUND,
     HTTPStatus.CONFLICT,
     HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
     HTTPStatus.REQUEST_URI_TOO_LONG,
 )
 """A refusal with one of these statuses may be due to a single volume of the request."""
+_NOT_GROWN = (HTTPStatus.NOT_IMPLEMENTED, HTTPStatus.BAD_GATEWAY)
+"""These are the further statuses with which a plugin's expansion fails."""
 
 _FACT_NAMES = frozenset(fact.api_name for fact in FACTS)
 
@@ -63,11 +67,12 @@ def register(client: SyncClient, changes: Iterable[Change], readings: Readings |
     volumes."""
 
     def apart(change: Change) -> tuple[str, bool, bool]:
-        return change.key[0], change.kind != CREATED and "Secrets" not in change.body, change.grows
+        return change.key[0], change.body.get("Secrets") == {}, change.grows
 
-    for (namespace, keep, grows), group in groupby(sorted(changes, key=apart), key=apart):
-        for batch in batches(group, lambda change: change.body, _MOST_EXPANDED if grows else _MOST_ROWS):
-            yield from _put(client, namespace, batch, readings, keep_secrets=keep)
+    for (namespace, _, grows), group in groupby(sorted(changes, key=apart), key=apart):
+        # An expansion can fail after its whole request has taken effect, so the request mustn't have other volumes.
+        for batch in batches(group, lambda change: change.body, 1 if grows else _MOST_CHECKED):
+            yield from _put(client, namespace, batch, readings)
 
 
 def deregister(client: SyncClient, keys: Iterable[Key], readings: Readings | None = None) -> Iterator[Outcome]:
@@ -78,7 +83,7 @@ def deregister(client: SyncClient, keys: Iterable[Key], readings: Readings | Non
         try:
             _send(delete, [(namespace, id)], readings)
         except HttpError as error:
-            if error.status not in (*_OF_ONE_VOLUME, HTTPStatus.FORBIDDEN):
+            if error.status not in _OF_ONE_VOLUME:
                 raise
             refusal = _words(error)
         yield Outcome(REMOVED, f"{namespace}/{id}", refusal)
@@ -110,27 +115,23 @@ def batches(
         yield batch
 
 
-def _put(
-    client: SyncClient, namespace: str, batch: Sequence[Change], readings: Readings | None, *, keep_secrets: bool
-) -> Iterator[Outcome]:
+def _put(client: SyncClient, namespace: str, batch: Sequence[Change], readings: Readings | None) -> Iterator[Outcome]:
     """Register a batch. A server registers all volumes of a request or none, so a batch that is refused because of a
     single volume is sent again in two halves."""
-    keep = {"keep_secrets": "true"} if keep_secrets else {}
-    put = partial(
-        client.put, "/v1/volumes", {"Volumes": [planned.body for planned in batch]}, namespace=namespace, **keep
-    )
+    volumes = [planned.body for planned in batch]
+    put = partial(client.put, "/v1/volumes", {"Volumes": volumes}, namespace=namespace, **keeping_secrets(volumes))
     try:
         answer = _send(put, [planned.key for planned in batch], readings)
     except HttpError as error:
         has_moved = error.reason == refusals.CHANGED and len(batch) == 1
         if has_moved and readings is not None and (again := readings.planned_again(client, batch[0])):
             yield from register(client, [again] if again.kind != SAME else [], readings)
-        elif error.status == HTTPStatus.FORBIDDEN or (error.status in _OF_ONE_VOLUME and len(batch) == 1):
+        elif len(batch) == 1 and (error.status in _OF_ONE_VOLUME or (batch[0].grows and error.status in _NOT_GROWN)):
             yield from (Outcome(planned.kind, planned.name, _words(error)) for planned in batch)
         elif error.status in _OF_ONE_VOLUME:
             middle = len(batch) // 2
             for half in (batch[:middle], batch[middle:]):
-                yield from _put(client, namespace, half, readings, keep_secrets=keep_secrets)
+                yield from _put(client, namespace, half, readings)
         else:
             raise
         return

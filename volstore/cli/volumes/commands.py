@@ -3,7 +3,8 @@ and in `cli/claims.py`, and are imported when they are used."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 
@@ -17,9 +18,11 @@ from volstore.cli_common import output
 from volstore.cli_common.arguments import complete_volume, connected, output_options, read_file, reading
 from volstore.cli_common.paging import Paging, list_options
 from volstore.cli_common.short_ids import id_if_named
-from volstore.client import ClientError, SyncClient, segment
-from volstore.client.exchange import CREATE_ONLY
+from volstore.client import ClientError, HttpError, SyncClient, segment
+from volstore.client.exchange import CREATE_ONLY, keeping_secrets
 
+_MOST_AT_ONCE = 1000
+"""A server takes so many volumes in one request."""
 _TITLES = {
     "Look": ("status", "history"),
     "At the storage": ("create", "expand", "snapshot", "copy", "delete", "operation"),
@@ -167,21 +170,20 @@ def _print_list(client: SyncClient, kind: str, volumes: Sequence[dict[str, Any]]
 )
 @click.argument("file", metavar="FILE", type=click.Path(allow_dash=True))
 @click.option("--create-only", is_flag=True, help="Refuse CSI volumes that exist. Nomad's servers ignore this.")
-@click.option("--strict", is_flag=True, help="Wait for the plugin, and fail if it objects. [only warn]")
 @host_volume_id
 @policy_override
 @connected
-def register(client: SyncClient, file: str, volume_id: str, create_only: bool, strict: bool) -> None:
+def register(client: SyncClient, file: str, volume_id: str, create_only: bool) -> None:
     """Register the volumes in FILE, in Nomad's HCL or JSON; `-` is stdin.
 
     JSON may also be the API's body, the output of `volume status --json ID`, or a list of volumes; HCL may have many
-    volumes, each in a block `volume "ID" { … }`. Either all volumes of a namespace are registered, or none. As in
-    Nomad, a namespace in the file takes precedence over --namespace and the variables. For an existing volume, the file
-    replaces secrets and mount options, even if it has none. Other fields that it leaves out stay. While the volume is
-    in use, its mount options can't change. Name, parameters, source and topologies change only in an unused volume, by
-    a file with top-level access_mode and attachment_mode instead of capabilities.
+    volumes, each in a block `volume "ID" { … }`. As in Nomad, a namespace in the file takes precedence over --namespace
+    and the variables. The volumes of a namespace are registered together or not at all, but if they are too many for
+    one request, they are sent in several, and an error names those that were registered.
 
-    A file with `keep_secrets = true` or `"Secrets": null` removes no secrets. `export` and `status --json` write these.
+    An existing volume keeps what the file leaves out. `secrets {}` removes its secrets, and `mount_options {}` its
+    mount options, which can't change while the volume is in use. Name, parameters, source and topologies change only in
+    an unused volume, by a file with top-level access_mode and attachment_mode instead of capabilities.
     """
     # This is imported here, so that `volume status` doesn't load the parser of HCL.
     from volstore.formats.hcl import volume_file
@@ -199,43 +201,37 @@ def register(client: SyncClient, file: str, volume_id: str, create_only: bool, s
     for definition in parsed.volumes:
         by_namespace.setdefault(definition.get("Namespace", ""), []).append(definition)
     registered: list[str] = []
-    for namespace, volumes in by_namespace.items():
-        try:
-            _register(
-                client, namespace, volumes, keep_secrets=parsed.keeps_secrets, create_only=create_only, strict=strict
-            )
-        except ClientError as error:
-            before = f"; registered before it: {', '.join(registered)}" if registered else ""
-            raise output.Failed(f"Error registering volume: {error}{before}") from None
-        registered += [definition["ID"] for definition in volumes]
-        for definition in volumes:
-            output.echo(f'Volume "{definition["ID"]}" registered')
+    try:
+        for namespace, volumes in by_namespace.items():
+            for start in range(0, len(volumes), _MOST_AT_ONCE):
+                for id in _register(client, namespace, volumes[start : start + _MOST_AT_ONCE], create_only=create_only):
+                    registered.append(id)
+                    output.echo(f'Volume "{id}" registered')
+    except ClientError as error:
+        before = f"; registered before it: {', '.join(registered)}" if registered else ""
+        raise output.Failed(f"Error registering volume: {error}{before}") from None
 
 
-def _register(
-    client: SyncClient,
-    namespace: str,
-    volumes: list[dict[str, Any]],
-    *,
-    keep_secrets: bool,
-    create_only: bool,
-    strict: bool,
-) -> None:
-    """Register the volumes of a namespace in a single request. The path names the first volume, though the server would
-    accept any of them there."""
-    parameters = {"namespace": namespace} if namespace else {}
-    if strict:
-        parameters["strict"] = "true"
-    if keep_secrets:
-        parameters["keep_secrets"] = "true"
-    path = f"/v1/volume/csi/{segment(volumes[0]['ID'])}"
+def _register(client: SyncClient, namespace: str, volumes: list[dict[str, Any]], *, create_only: bool) -> Iterator[str]:
+    """Register the volumes of a namespace, and yield their IDs. They go in a single request unless the server finds
+    that too large. The path names the first volume, though the server would accept any of them there."""
     from volstore.formats.hcl import volume_file
 
-    answer, _ = client.ask(
-        "PUT", path, parameters, volume_file.register_body(volumes), headers=CREATE_ONLY if create_only else None
-    )
+    parameters = ({"namespace": namespace} if namespace else {}) | keeping_secrets(volumes)
+    path = f"/v1/volume/csi/{segment(volumes[0]['ID'])}"
+    try:
+        answer, _ = client.ask(
+            "PUT", path, parameters, volume_file.register_body(volumes), headers=CREATE_ONLY if create_only else None
+        )
+    except HttpError as error:
+        if error.status != HTTPStatus.REQUEST_ENTITY_TOO_LARGE or len(volumes) == 1:
+            raise
+        for half in (volumes[: len(volumes) // 2], volumes[len(volumes) // 2 :]):
+            yield from _register(client, namespace, half, create_only=create_only)
+        return
     if isinstance(answer, dict):
         output.show_warnings(answer.get("Warnings") or "")
+    yield from (definition["ID"] for definition in volumes)
 
 
 @volume.command(short_help="Deregister a volume.", examples=["volstore volume deregister db1"])
@@ -244,8 +240,8 @@ def _register(
 @click.option("--yes", is_flag=True, help="Accepted for scripts written for Nomad; volstore never asks.")
 @connected
 def deregister(client: SyncClient, volume_id: str, force: bool, yes: bool) -> None:
-    """Deregister the volume with exactly this ID. Its disk stays: `volume bin list` shows it, and `volume restore`
-    brings the volume back.
+    """Deregister the volume with exactly this ID. Its disk stays: `volume bin list --kept` shows it, and
+    `volume restore` brings the volume back.
 
     --force does not ask, because the server never takes a volume from a running workload.
     """

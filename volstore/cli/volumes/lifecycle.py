@@ -23,6 +23,7 @@ from volstore.cli_common.output import Failed, bytes_text, complain, echo, faili
 from volstore.cli_common.questions import confirm_if_typed
 from volstore.cli_common.short_ids import id_if_named
 from volstore.client import ClientError, HttpError, OperationFailed, SyncClient, segment
+from volstore.client.exchange import keeping_secrets
 from volstore.common.text import command_line
 from volstore.common.units import format_duration, parse_duration
 
@@ -120,7 +121,7 @@ def create(
         volume = {"ID": given, "RequestedCapacityMin": size or 0, **_source(client, class_name, snapshot, clone)}
         if hosts:
             volume["Parameters"] = {"hosts": hosts}
-        _create(client, [volume], node, keep_secrets=False, detach=detach, verbose=verbose)
+        _create(client, [volume], node, detach=detach, verbose=verbose)
         return
     if size or (given != "-" and not Path(given).exists() and not {".", "/"} & set(given)):
         raise click.UsageError("give a FILE that describes the volume, or an ID with --class; see volstore class list")
@@ -136,7 +137,7 @@ def create(
         raise Failed(f"Error decoding the volume definition: {error}") from None
     for warning in parsed.warnings:
         complain(f"Warning: {warning}")
-    _create(client, parsed.volumes, node, keep_secrets=parsed.keeps_secrets, detach=detach, verbose=verbose)
+    _create(client, parsed.volumes, node, detach=detach, verbose=verbose)
 
 
 def _source(client: SyncClient, class_name: str, snapshot: str, clone: str) -> dict[str, str]:
@@ -157,13 +158,11 @@ def _source(client: SyncClient, class_name: str, snapshot: str, clone: str) -> d
     return {**named, "Class": class_name}
 
 
-def _create(
-    client: SyncClient, volumes: list[dict[str, Any]], node: str, *, keep_secrets: bool, detach: bool, verbose: bool
-) -> None:
+def _create(client: SyncClient, volumes: list[dict[str, Any]], node: str, *, detach: bool, verbose: bool) -> None:
     """Create the volumes. All operations are begun before the first is waited for, and a failure doesn't stop the
     others."""
     with failing("creating volume"):
-        parameters = {"node_id": id_if_named(client, node) if node else "", "keep_secrets": "true" * keep_secrets}
+        parameters = {"node_id": id_if_named(client, node) if node else "", **keeping_secrets(volumes)}
         answer = begin(client, "PUT", _path(volumes[0]["ID"], "/create"), parameters, {"Volumes": volumes})
     if detach and not follow(client, answer, detach=True):
         return

@@ -2,8 +2,7 @@
 
 The rules in claims/ look at one registered volume, which isn't enough to keep a second writer out. Two volumes may be
 the same disk, such as an export that two namespaces share. And a volume without claims may still be mounted or attached
-somewhere, in the modes of its last use. The registry knows these things only from node agents, so without them only the
-volume itself counts.
+somewhere, in the modes of its last use. Only node agents report that.
 """
 
 from __future__ import annotations
@@ -20,24 +19,24 @@ from volstore.core.store import levels
 from volstore.core.volumes.rows import SINGLE_NODE_MODES, MountOptions, Volume
 from volstore.protocol import refusals
 
-_ONE_WRITER = "multi-node-single-writer"
+_ONE_WRITER, _READERS = "multi-node-single-writer", "multi-node-reader-only"
 
 
 def check_disk(state: State, volume: Volume, allocation: Allocation, mode: int) -> Refusal | None:
     """Refuse a claim that conflicts with any other use of its disk. `volume` must already have the modes in which the
     claim would use it."""
-    if not state.attachments.used:
-        is_automatic = one_writer.has_automatic_disk(state, volume)
-        return _second_writer_refusal(state, volume, allocation.node_id, mode) if is_automatic else None
-    for row in rivals(state, volume, allocation.node_id, mode):
-        if why := _in_the_way(state, row, volume, allocation, mode):
-            return Refusal(409, f"volume max claim reached: {why}: {words(row)}", refusals.TAKEN)
-    if refusal := _unlisted_refusal(state, volume, allocation, mode):
-        return refusal
+    if state.attachments.used:
+        for row in rivals(state, volume, allocation.node_id, mode):
+            if why := _in_the_way(state, row, volume, allocation, mode):
+                return Refusal(409, f"volume max claim reached: {why}: {words(row)}", refusals.TAKEN)
+        if refusal := _unlisted_refusal(state, volume, allocation, mode):
+            return refusal
     for other in state.sharing_disk_in_use(volume):
         if refusal := _other_name_refusal(state, other, volume, allocation, mode):
             return refusal
-    return _second_writer_refusal(state, volume, allocation.node_id, mode)
+    if state.attachments.used or one_writer.has_automatic_disk(state, volume):
+        return _second_writer_refusal(state, volume, allocation.node_id, mode)
+    return None
 
 
 def _second_writer_refusal(state: State, volume: Volume, node_id: str, mode: int) -> Refusal | None:
@@ -137,7 +136,7 @@ def _other_name_refusal(
         refusal = Refusal(
             409, f"volume max claim reached: it is used as {_modes(other)}, not as {_modes(volume)}", refusals.TAKEN
         )
-    if refusal is None or not _is_managed(state, other, allocation.node_id):
+    if refusal is None or _is_tolerated(state, other, volume, allocation, mode):
         return None
     if other.namespace != volume.namespace:
         return Refusal(
@@ -146,8 +145,16 @@ def _other_name_refusal(
     return Refusal(409, f"{refusal.text}; volume {other.id} is the same disk", refusal.reason)
 
 
-def _is_managed(state: State, other: Volume, node_id: str) -> bool:
-    """Whether the claiming node, or a node that has `other`, runs a node agent. If none does, a scheduler mounts the
-    volumes, and its claims are trusted."""
-    hosts = state.attachments
-    return hosts.host(node_id) is not None or any(hosts.host(id) is not None for id in state.claimed_nodes(other))
+def _is_tolerated(state: State, other: Volume, volume: Volume, allocation: Allocation, mode: int) -> bool:
+    """Whether a claim is granted although it conflicts with the claims on `other`.
+
+    A node agent mounts a disk once for all its names, so it tolerates nothing. A scheduler may read a shared disk under
+    a name of its own. It may also repeat a claim that it holds, which an earlier release may have granted.
+    """
+    if any(state.attachments.host(id) is not None for id in (allocation.node_id, *state.claimed_nodes(other))):
+        return False
+    if not state.has(levels.CLAIMS_COUNT_BY_DISK):
+        return True
+    is_held = allocation.id in volume.write_claims or (mode != WRITE and allocation.id in volume.read_claims)
+    modes = {other.access_mode, volume.access_mode}
+    return is_held or (_READERS in modes and modes.isdisjoint(SINGLE_NODE_MODES))

@@ -60,7 +60,10 @@ def _set_facts(state: State, command: SetFacts) -> Refusal | None:
         return refusal
     if refusal := automatic_refusal(state, volume, command.values.get(FAILOVER.name)):
         return refusal
+    before = facts_of(state, volume)
     set_facts(state, volume, command.values)
+    if facts_of(state, volume) != before:
+        state.mark_changed(command.namespace, command.id)
     return None
 
 

@@ -14,7 +14,7 @@ from volstore.core.commands import Command, Declaration, in_namespace, managemen
 from volstore.core.failover import fencing
 from volstore.core.failover.hosts import remember_if_wrong
 from volstore.core.failover.rows import FAILED, OFF, ON, RESULTS, DeviceCheck, FailoverPause, FenceDevice
-from volstore.core.failover.rules import can_execute, set_failover
+from volstore.core.failover.rules import can_execute, own_failover, set_failover
 from volstore.core.history.changes import POWERED_OFF, REQUEST
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.standbys.one_writer import automatic_refusal
@@ -294,7 +294,9 @@ def _set_failover(state: State, command: SetFailover) -> Refusal | None:
         return Refusal(404, f"volume not found: {short(command.id)}")
     if refusal := automatic_refusal(state, volume, command.failover):
         return refusal
-    set_failover(state, volume, command.failover)
+    if command.failover != own_failover(state, volume):
+        set_failover(state, volume, command.failover)
+        state.mark_changed(command.namespace, command.id)
     return None
 
 

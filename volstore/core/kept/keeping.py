@@ -31,8 +31,8 @@ def manages_disks(state: State) -> bool:
 
 
 def is_tracked(state: State, volume: Volume) -> bool:
-    """Whether the volume is kept when it leaves the registry. It isn't kept if its plugin runs only on nodes without a
-    node agent, such as the nodes of a scheduler or of a drill."""
+    """Whether the volume is kept when a restore drops it, or when it is deregistered below
+    `levels.EVERY_VOLUME_IS_KEPT`. It isn't kept if its plugin runs only on nodes without a node agent."""
     if not (state.has(levels.KEPT_VOLUMES) and volume.external_id and manages_disks(state)):
         return False
     plugin = state.plugin(volume.plugin_id)
@@ -92,7 +92,7 @@ def store(state: State, row: KeptVolume) -> None:
 def keep_deregistered(state: State, volume: Volume) -> None:
     """Keep a volume that is being deregistered. Call this before the volume is removed. Nothing is kept if the
     namespace still has the same disk under another ID."""
-    if not is_tracked(state, volume):
+    if not (volume.external_id if state.has(levels.EVERY_VOLUME_IS_KEPT) else is_tracked(state, volume)):
         return
     if all(other.namespace != volume.namespace for other in state.sharing_disk(volume, state.volume_count())):
         store(state, as_kept(state, volume, DEREGISTERED))

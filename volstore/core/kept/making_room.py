@@ -1,4 +1,4 @@
-"""Drops old kept volumes when their namespace is full.
+"""Drops old kept volumes when their namespace is full, or has very many of them.
 
 A program that registers and deregisters one disk after another, and removes each disk itself, leaves a kept volume
 behind each time. These would fill its namespace, although it has no volumes. Only volumes whose disks were made
@@ -11,12 +11,13 @@ and which `volume bin forget` would leave. A volume that was registered for long
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from functools import partial
+from collections.abc import Iterable, Iterator
+from functools import cache, partial
 from itertools import accumulate, islice
 
 from volstore.core.backups import pause
 from volstore.core.commands import Command, Declaration, management_only
+from volstore.core.events import Event
 from volstore.core.facts.values import protects
 from volstore.core.history.changes import REQUEST
 from volstore.core.kept import bin, keeping
@@ -24,12 +25,15 @@ from volstore.core.kept.rows import DEREGISTERED, HeldName, KeptVolume
 from volstore.core.lifecycle.disks import lives
 from volstore.core.lifecycle.rows import SECOND
 from volstore.core.state import State
+from volstore.core.store.rows import RowChanged
 from volstore.core.volumes.rows import Volume, dates
 
 AT_ONCE = 256
 """One command drops at most this many volumes, so that applying it stays quick."""
 _LOOKED_AT = 4 * AT_ONCE
 """One command chooses among this many of the oldest volumes that may be dropped."""
+NEWEST = 1024
+"""`_forget_surplus` spares so many of a namespace's newest kept volumes."""
 _LONG = 24 * 3600 * SECOND
 """A volume that was registered for this long is taken for a service's, and not for one of a program's loop."""
 
@@ -80,10 +84,36 @@ def _make_room(state: State, command: MakeRoom) -> None:
             break
         if _may_have_been_mounted(state, row) and not keeping.is_former_tenants(state, row):
             _hold_name(state, row.volume)
-        state.kept.delete(row.id, state.index)
-        disk = state.lifecycle.disks.get(row.disk)
-        if disk is not None and lives.volume_on(state, *row.disk) is None:
-            state.lifecycle.remove_disk(disk)
+        _drop(state, row)
+
+
+def follow_deregisters(state: State, events: Iterable[Event]) -> None:
+    for event in list(events):
+        if isinstance(event, RowChanged) and event.old is None and isinstance(event.new, KeptVolume):
+            _forget_surplus(state, event.new.namespace)
+
+
+def _forget_surplus(state: State, namespace: str) -> None:
+    """Drop a namespace's old dispensable kept volumes, because callers without a quota would pile them up for ever.
+
+    If a node agent runs a volume's plugin, the volume stays, or a mount could make an empty disk under its name. The
+    search runs only when the number of kept volumes is a multiple of AT_ONCE, so that deregisters stay quick.
+    """
+    count = state.kept.count_in(namespace)
+    if count <= NEWEST or count % AT_ONCE or pause.reason(state):
+        return
+    is_mounted_here = cache(partial(keeping.has_node_agent, state))
+    older = islice(state.kept.in_namespace(namespace), count - NEWEST)
+    surplus = (row for row in older if not is_mounted_here(row.volume.plugin_id) and _is_dispensable(state, row))
+    for row in list(islice(surplus, AT_ONCE)):
+        _drop(state, row)
+
+
+def _drop(state: State, row: KeptVolume) -> None:
+    state.kept.delete(row.id, state.index)
+    disk = state.lifecycle.disks.get(row.disk)
+    if disk is not None and lives.volume_on(state, *row.disk) is None:
+        state.lifecycle.remove_disk(disk)
 
 
 def _hold_name(state: State, volume: Volume) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from itertools import takewhile
 from operator import attrgetter
@@ -92,7 +93,7 @@ class KeptVolumes(Rows[KeptVolume]):
     """The table of kept volumes, indexed by namespace, by name, by disk, and by the time of destruction. Lists are
     sorted oldest first."""
 
-    __slots__ = ("_by_age", "_by_disk", "_by_name", "_due")
+    __slots__ = ("_by_age", "_by_disk", "_by_name", "_counts", "_due")
 
     def __init__(self, tombstones: Tombstones, note: Note, sizes: Sizes) -> None:
         decode = grown(KeptVolume, DamagedVolume)
@@ -101,16 +102,22 @@ class KeptVolumes(Rows[KeptVolume]):
         self._by_name: dict[tuple[str, str], set[str]] = {}
         self._by_disk: dict[tuple[str, str], set[str]] = {}
         self._due: Ordered[tuple[int, str]] = Ordered()
+        self._counts: Counter[str] = Counter()
+
+    def count_in(self, namespace: str) -> int:
+        return self._counts[namespace]
 
     def in_namespace(self, namespace: str) -> Iterator[KeptVolume]:
         keys = takewhile(lambda key: key[0] == namespace, self._by_age.starting((namespace, 0, "")))
         return (self.rows[id] for _, _, id in keys)
 
     def named(self, namespace: str, volume_id: str) -> list[KeptVolume]:
-        return self._in_order(self._by_name.get((namespace, volume_id), set()))
+        ids = self._by_name.get((namespace, volume_id))
+        return self._in_order(ids) if ids else []
 
     def on_disk(self, plugin_id: str, external_id: str) -> list[KeptVolume]:
-        return self._in_order(self._by_disk.get((plugin_id, external_id), set()))
+        ids = self._by_disk.get((plugin_id, external_id))
+        return self._in_order(ids) if ids else []
 
     def _in_order(self, ids: set[str]) -> list[KeptVolume]:
         return sorted((self.rows[id] for id in ids), key=attrgetter("create_index", "date", "id"))
@@ -137,6 +144,7 @@ class KeptVolumes(Rows[KeptVolume]):
         self._by_name.setdefault((row.namespace, row.volume.id), set()).add(key)
         self._by_disk.setdefault(row.disk, set()).add(key)
         self._by_age.add((row.namespace, row.create_index, key))
+        self._counts[row.namespace] += 1
         if row.destroy_at:
             self._due.add((row.destroy_at, key))
         return old
@@ -147,6 +155,9 @@ class KeptVolumes(Rows[KeptVolume]):
             if not index[key]:
                 del index[key]
         self._by_age.remove((row.namespace, row.create_index, row.id))
+        self._counts[row.namespace] -= 1
+        if not self._counts[row.namespace]:
+            del self._counts[row.namespace]
         if row.destroy_at:
             self._due.remove((row.destroy_at, row.id))
 

@@ -37,7 +37,7 @@ from volstore.core.rules import Refusal, Result, operations_begun, quoted, short
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.frozen import Frozen
-from volstore.core.volumes.commands import RegisterVolumes
+from volstore.core.volumes.commands import RegisterVolumes, may_define
 from volstore.core.volumes.registration import Registration
 from volstore.core.volumes.rows import Key, Volume
 
@@ -223,7 +223,7 @@ def _may_create(state: State, rights: Rights, command: CreateVolumes) -> bool:
             if not command.if_missing and registering.asks_for_more(state, replace(given, capacity=0))
         )
         return (
-            _REGISTER.may(state, rights, command)
+            may_define(state, rights, command)
             and all(disk_rights.may_copy(state, rights.acl, given) for given in command.volumes)
             and _may_grow(state, rights, growing)
         )

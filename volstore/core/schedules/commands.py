@@ -56,6 +56,7 @@ def _record(state: State, command: SetSchedule) -> None:
     if own != command.schedule:
         key = command.namespace, command.volume_id
         state.recorder.note(state, key, SNAPSHOT_SCHEDULE, schedule_words(own), schedule_words(command.schedule))
+        state.mark_changed(*key)
 
 
 def _may_set(state: State, rights: Rights, command: SetSchedule) -> bool:

@@ -16,6 +16,7 @@ from volstore.core.failover.rules import set_failover
 from volstore.core.history.changes import REQUEST
 from volstore.core.kept.keeping import keep_deregistered
 from volstore.core.lifecycle import guards
+from volstore.core.lifecycle.disks import disk_rights
 from volstore.core.quota import LEAST_REWRITTEN, any_grows, namespace_full, volume_cost
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
@@ -57,22 +58,26 @@ def merge_volumes(state: State, command: Registration, *, as_nomad: bool = False
     return None
 
 
-def _may_register(state: State, rights: Rights, command: Registration) -> bool:
-    """Whether the caller may register these volumes.
+def may_define(state: State, rights: Rights, command: Registration) -> bool:
+    """Whether the caller has the rights that both a register and a create of these volumes need.
 
     A change that could send a volume's stored secrets to another server also needs the right to mount, which would
     reveal those secrets anyway.
     """
-    namespaces = {volume.namespace for volume in command.volumes}
-    return (
-        rights.acl.allows_area("plugin", "read")
-        and all(rights.acl.allows(WRITE_VOLUME, namespace) for namespace in namespaces)
-        and all(
-            may_mount(rights, volume.namespace)
-            for volume in (command.volumes if command.keep_secrets else ())
-            if merging.moves_kept_secrets(state, volume, command.empty.get((volume.namespace, volume.id), ()))
-        )
-    )
+    for namespace in {volume.namespace for volume in command.volumes}:
+        if not rights.acl.allows(WRITE_VOLUME, namespace):
+            return False
+    for volume in command.volumes:
+        if merging.moves_kept_secrets(state, volume, command) and not may_mount(rights, volume.namespace):
+            return False
+    return rights.acl.allows_area("plugin", "read")
+
+
+def _may_register(state: State, rights: Rights, command: Registration) -> bool:
+    for volume in command.volumes:
+        if not disk_rights.may_name(state, rights.acl, volume):
+            return False
+    return may_define(state, rights, command)
 
 
 def _register_cost(state: State, command: Registration, most: int) -> int:
@@ -92,7 +97,8 @@ def _volume_grows(state: State, given: volume_rows.Volume) -> bool:
     return (
         old is None
         or len(given.requested_capabilities) > len(old.requested_capabilities)
-        or any_grows(old, given, "secrets", "context", "mount_options")
+        or any_grows(old, given, "secrets", "context")
+        or (given.mount_options != volume_rows.MountOptions() and any_grows(old, given, "mount_options"))
         or (bool(given.access_mode) and any_grows(old, given, *merging.RETAKEN))
     )
 

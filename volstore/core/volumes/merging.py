@@ -1,7 +1,7 @@
 """Checks a register against the state, and makes the rows that the register stores.
 
-Registering an existing volume changes only the given fields, as in today's Nomad. Fields that identify or create the
-storage can't change. Secrets and context can, even while the volume is in use, so that users can rotate them.
+Registering an existing volume changes only the given fields. Fields that identify or create the storage can't change.
+Secrets and context can, even while the volume is in use, so that users can rotate them.
 
 Nomad's Volumes API page registers a volume with the top-level fields `AccessMode` and `AttachmentMode` instead of
 capabilities. From level 9 on, reads of such a volume show these modes. While the volume is unused, a register may
@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from volstore.core.claims.access_modes import own_modes
 from volstore.core.claims.holders import holders
+from volstore.core.classes.rules import hides_a_secret
 from volstore.core.lifecycle import guards
 from volstore.core.nodes.rows import Plugin
 from volstore.core.rules import Refusal, quoted, short
@@ -73,7 +74,7 @@ def check_merge(state: State, command: Registration, *, as_nomad: bool = False) 
                 return _exists(volume, command.if_exists)
             given = _plain(volume)
             if not as_nomad:
-                existing, given = _prepared(existing, given, command)
+                existing, given = _prepared(state, existing, given, command)
             failover = command.failover.get((volume.namespace, volume.id)) or None
             refusal = _change_refusal(state, existing, given) or automatic_refusal(state, existing, failover)
             if refusal is not None:
@@ -103,16 +104,34 @@ def has_top_level_modes(existing: volume_rows.Volume | None, given: volume_rows.
     )
 
 
+def _keeps_secrets(state: State, given: volume_rows.Volume, command: Registration) -> bool:
+    if given.secrets:
+        return False
+    if not state.has(levels.LEFT_OUT_STAYS):
+        return command.keep_secrets
+    return not command.removes_secrets(given)
+
+
+def with_what_stays(
+    state: State, existing: volume_rows.Volume, given: volume_rows.Volume, command: Registration
+) -> volume_rows.Volume:
+    """Return `given` with the stored secrets and mount options, as far as the register keeps them."""
+    if existing.secrets and _keeps_secrets(state, given, command):
+        given = replace(given, secrets=existing.secrets)
+    if existing.mount_options and given.mount_options is None and state.has(levels.LEFT_OUT_STAYS):
+        given = replace(given, mount_options=existing.mount_options)
+    return given
+
+
 def _prepared(
-    existing: volume_rows.Volume, given: volume_rows.Volume, command: Registration
+    state: State, existing: volume_rows.Volume, given: volume_rows.Volume, command: Registration
 ) -> tuple[volume_rows.Volume, volume_rows.Volume]:
     """Adjust the stored and the given volume, so that the checks and the merge of today's Nomad follow the rules of
     level 9.
 
     Fields that level 9 lets a register change are copied into `existing`, so that the checks see no difference.
     """
-    if command.keep_secrets and not given.secrets:
-        given = replace(given, secrets=existing.secrets)
+    given = with_what_stays(state, existing, given, command)
     if not has_top_level_modes(existing, given):
         return existing, given
     if (given.access_mode, given.attachment_mode) != volume_rows.shown_modes(existing):
@@ -292,7 +311,7 @@ def row_to_store(
     else:
         given = _plain(given)
         top_level = has_top_level_modes(existing, given)
-        before, given = _prepared(existing, given, command)
+        before, given = _prepared(state, existing, given, command)
         row = _merged(state, before, given)
         own = own_modes(state, existing) if top_level and given.requested_capabilities else None
         if own is not None and not row.in_use:
@@ -302,19 +321,23 @@ def row_to_store(
     return row
 
 
-def moves_kept_secrets(state: State, given: volume_rows.Volume, empty: tuple[str, ...] = ()) -> bool:
-    """Whether a register that keeps the stored secrets also changes the context or the mount flags.
+def moves_kept_secrets(state: State, given: volume_rows.Volume, command: Registration) -> bool:
+    """Whether a register keeps stored secrets, which may be among the mount flags, and changes the context or the mount
+    flags.
 
-    These fields decide which server gets the secrets, and the caller may not be allowed to know the secrets. `empty`
-    names the fields that are given as empty.
+    These fields decide which server gets the secrets, and the caller may not be allowed to know the secrets.
     """
     existing = state.volume(given.namespace, given.id)
-    if existing is None or not existing.secrets or given.secrets:
+    if existing is None:
         return False
-    flags = () if _is_redacted(given.mount_options) else _flags(given.mount_options)
-    return ((bool(given.context) or "context" in empty) and given.context != existing.context) or (
-        bool(flags) and flags != _flags(existing.mount_options)
-    )
+    names_context = bool(given.context) or "context" in command.empty.get((given.namespace, given.id), ())
+    moves = names_context and given.context != existing.context
+    if given.mount_options is None or _is_redacted(given.mount_options):
+        if moves and state.has(levels.LEFT_OUT_STAYS) and any(map(hides_a_secret, _flags(existing.mount_options))):
+            return True
+    elif given.mount_options.mount_flags not in ((), _flags(existing.mount_options)):
+        moves = True
+    return moves and bool(existing.secrets) and _keeps_secrets(state, given, command)
 
 
 @remembering

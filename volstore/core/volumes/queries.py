@@ -383,6 +383,10 @@ class Disks:
             return []
         return [key for key in islice(there, most + 1) if key != own][:most] if isinstance(there, Ordered) else [there]
 
+    def used_twice(self) -> list[list[Key]]:
+        """For each disk that has claims under several names, those volumes. Both lists are in order."""
+        return sorted(sorted(keys) for keys in self._in_use.values() if len(keys) > 1)
+
     def sharing_in_use(self, volume: Volume) -> list[Key]:
         """Other volumes on the disk of `volume` that have claims, in order."""
         used = self._in_use.get((volume.plugin_id, volume.external_id), ())

@@ -12,9 +12,12 @@ class Registration(Command, frozen=True):
     """The base of the commands that register volumes.
 
     `volumes` are as the user gave them: unchecked, with their computed fields empty, and each with its own namespace.
-    With `keep_secrets`, an existing volume keeps its secrets if none are given. `if_exists` is the HTTP status with
-    which an existing ID is refused, or 0 to update that volume. `empty` names, for each volume, the maps and lists that
-    were given as empty. `failover` has the volumes' own failover settings. A volume that isn't in it keeps its setting.
+    `if_exists` is the HTTP status with which an existing ID is refused, or 0 to update that volume. `empty` names, for
+    each volume, the maps and lists that were given as empty. `failover` has the volumes' own failover settings. A
+    volume that isn't in it keeps its setting.
+
+    An existing volume keeps its secrets unless `empty` names them, and its mount options if they are None. Below
+    `levels.LEFT_OUT_STAYS` it loses such mount options, and keeps its secrets only with `keep_secrets`.
     """
 
     volumes: tuple[volume_rows.Volume, ...]
@@ -22,3 +25,6 @@ class Registration(Command, frozen=True):
     if_exists: int = 0
     empty: dict[volume_rows.Key, tuple[str, ...]] = field(default_factory=dict)
     failover: dict[volume_rows.Key, str] = field(default_factory=dict)
+
+    def removes_secrets(self, given: volume_rows.Volume) -> bool:
+        return "secrets" in self.empty.get((given.namespace, given.id), ())

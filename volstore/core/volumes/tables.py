@@ -173,6 +173,9 @@ class Volumes:
         """Other volumes on the same disk that have claims, by namespace and ID."""
         return [self.table.rows[key] for key in self._index.disks.sharing_in_use(volume)]
 
+    def disks_used_twice(self) -> list[list[Volume]]:
+        return [[self.table.rows[key] for key in keys] for keys in self._index.disks.used_twice()]
+
     def claimed_node_ids(self) -> Iterator[str]:
         return self._index.nodes()
 

@@ -109,6 +109,7 @@ def read_volume(items: Items) -> tuple[dict[str, Any], list[str]]:
     volume: dict[str, Any] = {}
     computed: set[str] = set()
     seen: set[str] = set()
+    has_null_options = False
     for item in items:
         name = _NAMES.get(item.name.lower())
         if item.name.lower() in seen:
@@ -121,16 +122,14 @@ def read_volume(items: Items) -> tuple[dict[str, Any], list[str]]:
         elif item.value is not None:
             volume[name] = plain(item.value, item.place)
             _check_shown(name, volume[name], item.place)
+        elif name == "MountOptions":
+            has_null_options = True
     if not isinstance(volume.get("ID"), str) or not volume["ID"]:
         raise FieldError('missing volume id: write "ID": "…"')
     if not computed:
-        return volume, []
+        # Null removes the mount options, as in the API. In an answer of Nomad, null only hides them.
+        return volume | ({"MountOptions": {}} if has_null_options else {}), []
     return _of_an_answer(volume, computed, used=any(item.value and item.name.lower() in _CLAIMS for item in items))
-
-
-def hides_secrets(items: Items) -> bool:
-    """Tell whether the volume has null for its secrets, as it has in answers and exports."""
-    return any(item.name.lower() == "secrets" and item.value is None for item in items)
 
 
 def _check_type(item: Item) -> None:
@@ -168,7 +167,7 @@ def _of_an_answer(volume: dict[str, Any], computed: set[str], *, used: bool) -> 
     if volume.get("MountOptions"):
         return volume, []
     return volume, [
-        f"volume {identifier} comes from an answer that hides mount options: it is registered with none, unless you "
+        f"volume {identifier} comes from an answer that hides mount options: if it is new, it gets none, unless you "
         "add them"
     ]
 
@@ -241,13 +240,11 @@ class VolumeFile:
     """The volumes of a file, in the API's spelling (`{"ID": …, "PluginID": …}`), with only the fields that the file
     sets.
 
-    Each of the `warnings` is a sentence for the user. `keeps_secrets` is true if the file comes from a read, and so
-    can't know the secrets. Its volumes without secrets then keep those that are stored.
+    Each of the `warnings` is a sentence for the user.
     """
 
     volumes: list[dict[str, Any]]
     warnings: list[str] = field(default_factory=list)
-    keeps_secrets: bool = False
 
 
 def parse(source: str, name: str) -> VolumeFile:
@@ -284,7 +281,6 @@ def _from_json(value: Value) -> VolumeFile:
     for items in objects:
         if is_api_volume(items):
             volume, found = read_volume(items)
-            volume[_KEEP] = hides_secrets(items)
             warnings += found
         else:
             volume = _volume(items)
@@ -293,13 +289,11 @@ def _from_json(value: Value) -> VolumeFile:
 
 
 def _file(volumes: list[dict[str, Any]], warnings: list[str]) -> VolumeFile:
-    """Collect the volumes of a file. They go in one request, which keeps the secrets of all its volumes or of none, so
-    a file can't mix the two."""
-    keeping = [volume for volume in volumes if volume.pop(_KEEP, False)]
-    for volume in volumes if keeping else ():
-        if volume.get("Secrets") == {}:
-            raise FieldError(f"volume {show(volume['ID'])} removes its secrets in a file that keeps them: do one")
-    return VolumeFile(_each_once(volumes), warnings, bool(keeping))
+    """Collect the volumes of a file. Files that 0.7 has exported have `keep_secrets`, which says what holds anyway."""
+    for volume in volumes:
+        if volume.pop(_KEEP, False) and volume.get("Secrets") == {}:
+            raise FieldError(f"volume {show(volume['ID'])} both keeps its secrets and removes them: do one")
+    return VolumeFile(_each_once(volumes), warnings)
 
 
 def _each_once(volumes: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -459,8 +453,7 @@ def as_json(volumes: Sequence[dict[str, Any]]) -> str:
 
 
 def as_hcl(volume: dict[str, Any]) -> str:
-    """Write a file with a single volume, which Nomad can read too. `volume` comes from `definition`, and its Secrets
-    are None if they are unknown."""
+    """Write a file with a single volume, which Nomad can read too. `volume` comes from `definition`."""
     return _text(_body(volume))
 
 
@@ -475,8 +468,6 @@ def _body(volume: dict[str, Any]) -> Body:
     body.insert(1, ("type", "csi"))
     body += [(fact.name, volume[fact.api_name]) for fact in FACTS if volume.get(fact.api_name) not in (None, "")]
     body += [(name, _size(volume[field])) for name, field in _SIZES if volume.get(field)]
-    if volume.get("Secrets", {}) is None:
-        body.append(("keep_secrets", True))
     for each in volume.get("RequestedCapabilities") or []:
         body.append(("capability", _modes(each)))
     options = volume.get("MountOptions") or {}

@@ -82,6 +82,8 @@ class Endpoint:
     """A body that isn't JSON may have so many bytes. 0 means that the endpoint takes no such body."""
     batch: Batch[Any] | None = None
     """This is `body` again, if that is a batch. A large batch is read in slices before the endpoint runs."""
+    in_pieces: bool = False
+    """True if a caller with all rights may send a batch that is too large for one command; see `commit.Pieces`."""
     stepwise: Callable[[bytes], Generator[None, None, Any]] | None = None
     """This reads a large body that is no batch in slices. Its result becomes the only member of the call's `batch`."""
     takes_secrets: bool = False

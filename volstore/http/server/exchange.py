@@ -217,8 +217,8 @@ class Exchange:
             LENIENCE.set(ignored)  # Each request has its own task, and so its own context.
         if endpoint.batch is not None and not is_small_batch(body, endpoint.batch):
             cuts: list[int] = []
-            has_all_rights = not call.takes_turns()
-            batch = await service.scheduler.parse(read_batch(body, endpoint.batch, cuts if has_all_rights else None))
+            may_cut = endpoint.in_pieces and not call.takes_turns()
+            batch = await service.scheduler.parse(read_batch(body, endpoint.batch, cuts if may_cut else None))
             return replace(call, body=body, batch=batch, cuts=cuts)
         if endpoint.stepwise is not None and len(body) >= LARGE_INPUT:
             return replace(call, body=body, batch=(await service.scheduler.parse(endpoint.stepwise(body)),))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Any, TypeVar
 
 from volstore.backup.token_secrets import TokenSecrets
 from volstore.http.server.members import MembersClient
@@ -63,8 +63,8 @@ class HttpSettings:
     max_connections_per_client: int | None = None
     gzip_from: int = 1024
     ui: bool = True
-    strict_register: bool | Literal["single"] = False
-    """Whether registering an existing volume is an error. With "single", that depends on the body's form."""
+    strict_register: bool = False
+    """Whether every register of an existing volume is an error, whatever its body's form is."""
     names: frozenset[str] = frozenset()
     acl_enabled: bool = False
     metrics_require_token: bool = False

@@ -17,7 +17,6 @@ export const writing = {
   /** The maps as typed text, one line for each entry. @type {Record<string, string>} */ lines: {},
   /** Volumes of a file with more than one. @type {Draft[]} */ many: [],
   /** The registered volume with the draft's ID. @type {Draft | null} */ there: null,
-  /** A file decides this itself, as on the command line. */ keepSecrets: true,
   source: '',
   sourceProblem: '',
   tried: false,
@@ -38,7 +37,7 @@ const edited = () => MAPS.filter((name) => writing.lines[name] !== asLines(writi
 /** @param {Draft} draft */
 export function begin(draft) {
   const lines = Object.fromEntries(MAPS.map((name) => [name, asLines(draft[name])]))
-  Object.assign(writing, { draft, lines, many: [], keepSecrets: true, tried: false })
+  Object.assign(writing, { draft, lines, many: [], tried: false })
 }
 
 /** The fields that a change must repeat, or may set. The server knows redacted mount flags again. */
@@ -68,13 +67,16 @@ export function faults() {
 }
 
 export function submit() {
-  const { draft, lines, many, there, keepSecrets } = writing
+  const { draft, lines, many, there } = writing
   writing.tried = true
   if (!many.length && Object.keys(faults()).length) {
     draw()
     return /** @type {HTMLElement} */ (document.querySelector('[aria-invalid]')).focus()
   }
   const maps = Object.fromEntries(edited().map((name) => [name, entries(lines[name])]))
+  const volumes = many.length ? many : [{ ...draft, ...maps }]
+  // Only a file can ask for that, with an empty block of secrets.
+  const removes = Boolean(writing.source.trim()) && volumes.some(({ Secrets }) => Secrets && !Object.keys(Secrets).length)
   const verb = there ? 'Change' : 'Register'
   confirm({
     title: `${verb} ${many.length ? counted(many.length, 'volume') : draft.ID}?`,
@@ -82,7 +84,7 @@ export function submit() {
       there
         ? 'Later mounts use the new values.'
         : 'Allocations can claim what is registered. A volume with the same ID is changed.',
-      keepSecrets ? 'Its secrets stay unless you gave new ones.' : 'Secrets that you didn’t give again are removed.',
+      removes ? 'An empty block of secrets removes the secrets.' : 'Its secrets stay unless you gave new ones.',
       'No disk is made or changed.',
     ],
     does: `${verb} now`,
@@ -92,8 +94,8 @@ export function submit() {
       const send = (cas) =>
         ask('volumes', {
           method: 'PUT',
-          query: { namespace: draft.Namespace, keep_secrets: keepSecrets, cas },
-          body: { Volumes: many.length ? many : [{ ...draft, ...maps }] },
+          query: { namespace: draft.Namespace, keep_secrets: !removes, cas },
+          body: { Volumes: volumes },
         })
       // A file isn't based on a read, so there is no index to compare.
       await (writing.source.trim() ? send() : sendIfUnchanged(send))

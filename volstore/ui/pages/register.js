@@ -305,7 +305,7 @@ async function parse(source) {
   if (value) {
     const volumes = value.value.Volumes
     begin(volumes[0])
-    Object.assign(writing, { there: null, keepSecrets: value.value.KeepSecrets })
+    writing.there = null
     if (volumes.length > 1) writing.many = volumes
   }
   show()

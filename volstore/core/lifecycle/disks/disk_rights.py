@@ -1,6 +1,6 @@
-"""Says who may copy a disk, and who may have snapshots taken of it.
+"""Says who may register a disk or copy it, and who may have snapshots taken of it.
 
-Any namespace can register any external ID, so the rights in a volume's own namespace prove nothing about its disk.
+A volume may name the disk of another namespace, so the rights in its own namespace prove nothing about its disk.
 Every command that leads to a copy asks here, and every command that changes or destroys a disk asks
 `lives.may_change_disk`. tests/core/test_disk_rights.py goes through all commands.
 """
@@ -23,6 +23,18 @@ def other_owner(state: State, volume: Volume) -> str:
     needn't be registered."""
     owner = lives.owner(state, volume.plugin_id, volume.external_id) if volume.external_id else ""
     return owner if owner != volume.namespace and state.namespace(owner) is not None else ""
+
+
+def may_name(state: State, acl: Acl, given: Volume) -> bool:
+    """Whether the owner of a disk lets the ACL register it as a new volume, whose users could then mount the disk. The
+    owner has no say any more once it has neither a volume nor a kept volume for the disk."""
+    disk = given.plugin_id, given.external_id
+    if disk not in state.lifecycle.disks.rows and state.first_on_disk(*disk) is None:
+        return True  # Most registers name a new disk, and this is the quickest way to tell.
+    owner = other_owner(state, given) if state.has(levels.OWNERS_ALLOW_NAMES) else ""
+    if not owner or acl.allows(WRITE_VOLUME, owner) or state.volume(given.namespace, given.id) is not None:
+        return True
+    return not state.on_disk_in(*disk, owner) and all(row.namespace != owner for row in state.kept.on_disk(*disk))
 
 
 def may_copy(state: State, acl: Acl, given: Volume) -> bool:

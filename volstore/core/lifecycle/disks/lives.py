@@ -40,7 +40,7 @@ def _oldest_volume(state: State, plugin_id: str, external_id: str) -> Volume | N
 def main_volume(state: State, plugin_id: str, external_id: str) -> Volume | None:
     """The registered volume whose disk this is. Failover, replicas and backups all go by this answer.
 
-    Anybody can register a disk under a second name, and that must take nothing from the volume that had the disk
+    A disk can be registered under a second name, and that must take nothing from the volume that had the disk
     before. When that volume leaves, the oldest name in its namespace succeeds it. A name in another namespace succeeds
     it only if the owner has given the disk up. So the result is None while the owner merely keeps the disk.
     """
@@ -198,8 +198,8 @@ def owner_allows(state: State, acl: Acl, namespace: str, volume_id: str, capabil
     """Whether the ACL has the capability in the namespaces that have a say about the volume's disk. The volume's own
     namespace is left out, because the caller checks the rights there.
 
-    Any namespace can register any external ID. If the rights in that namespace were enough, its users could grow, copy
-    and delete the disks of every other namespace.
+    A volume may name the disk of another namespace. If the rights in the volume's namespace were enough, its users
+    could grow, copy and delete that disk.
     """
     volume = state.volume(namespace, volume_id)
     if volume is None or not volume.external_id or not state.has(levels.DISK_LIVES):
