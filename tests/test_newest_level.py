@@ -46,6 +46,7 @@ WITH_RETIRED_COMMANDS = {
     "core/store/test_frozen.py",
     "core/test_disk_rights.py",
     # These check today's rules on rows that only a retired command could store.
+    "api/test_history.py",
     "api/test_secrets.py",
     "cli/volumes/test_apply.py",
     "core/acl/test_grants.py",

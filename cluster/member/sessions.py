@@ -75,12 +75,13 @@ def encode_batch(items: list[Item]) -> bytes:
     return _pack([_FORMAT, items])
 
 
-def lone_batch(session: bytes, command: bytes) -> bytes:
-    """Return a batch with one command that no running member proposes, as a recovery needs.
+def lone_batch(session: bytes, *commands: bytes) -> bytes:
+    """Return a batch with commands that no running member proposes, as a recovery needs.
 
     `session` must be new. It belongs to no member, so the next leader ends it.
     """
-    return encode_batch([opening(session.hex(), session, b""), proposal(session, 1, 1, command)])
+    proposals = (proposal(session, number, number, command) for number, command in enumerate(commands, 1))
+    return encode_batch([opening(session.hex(), session, b""), *proposals])
 
 
 class ReplicatedState:

@@ -14,10 +14,11 @@ from tests.http.conftest import Api
 from tests.http.guarded import DENIED, MANAGEMENT, client, served, with_token
 from tests.process.agents import until
 from volstore.api import history
-from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
+from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece, Restoring
 from volstore.core.history import reading
 from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds
+from volstore.core.legacy.commands import RestoreBackupV2
 from volstore.http import toolkit
 from volstore.http.limits.scheduler import next_slice
 
@@ -103,12 +104,12 @@ async def test_the_list_can_be_waited_for_also_if_the_next_change_is_a_registrat
         assert [one["ID"] for one in (await waiting)[2]] == ["db", "other"]
 
 
-def restore(api: Api, backup: bytes) -> int:
-    """Replace everything by the backup; the index of it."""
+def restore(api: Api, backup: bytes, last: type[Restoring] = RestoreBackup) -> int:
+    """Restore the backup, and return the index of that."""
     for command in (
         BeginRestore("r", len(backup), sha256(backup).digest()),
         RestorePiece("r", 1, backup),
-        RestoreBackup("r"),
+        last("r"),
     ):
         assert api.registry.apply(command).status == 200
     return api.registry.state.index
@@ -138,7 +139,7 @@ async def test_a_row_that_a_restore_removed_is_not_denied(api: Api) -> None:
     changed = await api.register("db")
     await api.register("db", Context={"a": "b"})
     then = datetime.now(UTC).isoformat().replace("+", "%2B")
-    index = restore(api, backup)
+    index = restore(api, backup, RestoreBackupV2)  # Such a restore has replaced the whole state.
     unknown = f"the volume isn't known as of then: the oldest moment that is known is index {index}"
     for id in ("plain", "db"):
         for moment in (registered, changed, then):

@@ -14,6 +14,7 @@ from tests.backup.helpers import BEGAN, DAY, OWNER, backup
 from volstore.api.operator.cluster_admin import BackupSchedule
 from volstore.backup import deposit
 from volstore.backup.destinations import DestinationError
+from volstore.linux.mounts import mountinfo
 from volstore.server.leader import scheduled_backups
 from volstore.server.leader.scheduled_backups import ScheduledBackups
 
@@ -59,16 +60,26 @@ def test_a_backup_that_cannot_be_synced_changes_nothing(run, monkeypatch):
     assert run(*SAVING, "--keep=1") == (1, OLD)
 
 
+@pytest.mark.parametrize(("fs_type", "outcome"), [("ext4", (0, [*OLD, NEW])), ("nfs4", (1, OLD)), ("fuse.x", (1, OLD))])
+def test_an_unencrypted_backup_goes_only_to_a_folder_on_this_machine(run, monkeypatch, fs_type, outcome):
+    table = mountinfo.parse(f"1 0 0:1 / / rw - {fs_type} source rw\n".encode())
+    monkeypatch.setattr(mountinfo, "read", lambda: table)
+    assert run(*SAVING, "--unencrypted") == outcome
+    assert run(*SAVING) == (0, [*OLD, NEW])
+
+
 def schedule(monkeypatch, exit_code):
     """Return the leader's schedule, its callback for a saved backup, and the stand-in that starts its program."""
     start, saved = (
         AsyncMock(return_value=Mock(returncode=exit_code, communicate=AsyncMock(return_value=(b"", b"")))),
-        Mock(),
+        AsyncMock(),
     )
     monkeypatch.setattr(asyncio, "create_subprocess_exec", start)
     make = AsyncMock(return_value=CONTENT)
     return (
-        ScheduledBackups("/to", 60, DAY, leads=lambda: True, make=make, saved=saved, owner=lambda: OWNER),
+        ScheduledBackups(
+            "/to", 60, DAY, leads=lambda: True, make=make, saved=saved, owner=lambda: OWNER, seals=lambda: False
+        ),
         saved,
         start,
     )
@@ -80,7 +91,8 @@ async def test_the_leader_tells_the_program_whose_backups_to_keep_and_for_how_lo
     told = {"--cluster=c1", f"--origin={OWNER.origin}", "--index=1000", f"--size={len(CONTENT)}", f"--keep={DAY}"}
     assert told <= set(start.call_args.args)
     start.return_value.communicate.assert_awaited_once_with(CONTENT)
-    saved.assert_called_once()
+    assert "--unencrypted" in start.call_args.args
+    saved.assert_awaited_once()
 
 
 @pytest.mark.parametrize("exit_code", [1, -9])
@@ -117,7 +129,14 @@ async def test_only_the_leader_saves_and_it_goes_on_from_the_newest_backup(monke
     monkeypatch.setattr(scheduled_backups, "asyncio", Mock(sleep=pause, get_running_loop=lambda: clock))
     monkeypatch.setattr(scheduled_backups, "time", clock)
     backups = ScheduledBackups(
-        "/to", 1000, DAY, leads=lambda: leads, make=AsyncMock(return_value=CONTENT), saved=Mock(), owner=lambda: OWNER
+        "/to",
+        1000,
+        DAY,
+        leads=lambda: leads,
+        make=AsyncMock(return_value=CONTENT),
+        saved=AsyncMock(),
+        owner=lambda: OWNER,
+        seals=lambda: False,
     )
     monkeypatch.setattr(backups, "_run", program)
     with pytest.raises(asyncio.CancelledError):

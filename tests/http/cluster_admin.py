@@ -46,7 +46,7 @@ class OneNode:
 
     removes_the_dead = False
 
-    def backup_made(self) -> None:
+    async def backup_made(self) -> None:
         self.view = replace(self.view, last_backup=time.time())
 
     async def replayed(self) -> None:

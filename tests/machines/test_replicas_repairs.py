@@ -208,7 +208,7 @@ def test_a_restore_of_the_registry_does_not_bring_the_old_holder_back(replicas):
     replicas.hub(f"volstore operator backup save {backup}")
     old.link(up=False)
     run = replicas.writes(new)
-    replicas.hub(f"volstore operator backup restore {backup}")
+    replicas.hub(f"volstore operator backup restore --yes {backup}")
     old.link(up=True)
     replicas.in_step()
     replicas.hub("volstore operator failover resume --yes")

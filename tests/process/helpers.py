@@ -37,7 +37,7 @@ async def cli(*arguments: str) -> str:
 
 
 async def backup(session: aiohttp.ClientSession, node: Agent, as_of: int | str = "") -> State:
-    query = f"?as_of={as_of}" if as_of else ""
+    query = f"?transient=true&as_of={as_of}" if as_of else "?transient=true"
     async with session.get(f"{node.url}/v1/operator/snapshot{query}") as answer:
         content = await answer.read()
         assert answer.status == 200, content

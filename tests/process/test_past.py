@@ -62,9 +62,11 @@ async def test_any_earlier_moment_is_built_again_to_the_byte(tmp_path: Path, enc
             for state, time in kept[::4]:  # The node itself may have noted between the two that it leads.
                 then = await backup(session, node, time)
                 assert list(then.newest_volumes()) == list(state.newest_volumes())
-            async with session.get(f"{node.url}/v1/operator/snapshot?as_of=999999") as answer:
+            async with session.get(f"{node.url}/v1/operator/snapshot?transient=true&as_of=999999") as answer:
                 assert (answer.status, (await answer.text())[:34]) == (400, "Invalid as_of: index 999999 is sti")
-            async with session.get(f"{node.url}/v1/operator/snapshot?as_of=2001-01-01T00:00:00Z") as answer:
+            async with session.get(
+                f"{node.url}/v1/operator/snapshot?transient=true&as_of=2001-01-01T00:00:00Z"
+            ) as answer:
                 assert (answer.status, (await answer.text())[:30]) == (410, "the cluster began later, at 20")
             # One file that can't be read costs time, and no moment.
             newest = max((tmp_path / "s1" / "kept").glob("*.snap"), key=lambda file: file.stat().st_mtime)
@@ -93,5 +95,6 @@ async def test_a_volume_that_a_mistake_removed_comes_back(tmp_path: Path) -> Non
         assert (await cli("operator", "snapshot", "list", *at)).count("the beginning") == 3
         await cli("operator", "snapshot", "save", "--as-of", str(before), *at, file)
         assert (await cli("operator", "diff", *at, file)).count("removed") == 60
-        await cli("operator", "snapshot", "restore", *at, file)
-        assert await cli("operator", "diff", *at, file) == "Nothing differs\n"
+        await cli("operator", "snapshot", "restore", "--yes", *at, file)
+        left = (await cli("operator", "diff", *at, file)).splitlines()[1:]
+        assert [line.split()[:5] for line in left] == [["setting", "failover", "changed", "paused:", "False"]]

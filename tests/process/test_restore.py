@@ -53,7 +53,7 @@ def test_a_name_keeps_its_disk_and_its_one_writer(site):
     site.done("volume", "restore", "db", "--as", "db-old")
     held = mount(site, "b", "db")
     try:
-        said = site.done("operator", "snapshot", "restore", backup)
+        said = site.done("operator", "snapshot", "restore", "--yes", backup)
         assert re.search(r"volume default/db keeps the disk .* belongs to volume default/db-old", said), said
         code, said = on(site, "a", "mount", "--wait", "0s", "db", site.folder / "second")
         assert (code, "node b" in said, (held / "data").read_text()) == (1, True, "NEW"), said
@@ -85,7 +85,7 @@ def test_an_old_schedule_prunes_nothing_before_the_resume(site):
     )
     collected = snapshots()
 
-    said = site.done("operator", "snapshot", "restore", backup)
+    said = site.done("operator", "snapshot", "restore", "--yes", backup)
     assert ("* schedule default/logs" in said, "failover resume" in said) == (True, True), said
     until(lambda: len(snapshots() - collected) >= 3, "new snapshots are taken")
     assert collected <= snapshots()
@@ -106,8 +106,10 @@ def test_servers_keep_their_tokens_and_a_person_is_warned_of_losing_theirs():
         site.done("server", "remove", "s1")
         own = site.client("s2").put("/v1/acl/token", {"Name": "ana", "Type": "management"})["SecretID"]
 
-        said = site.done("operator", "snapshot", "restore", "--token", own, backup, on="s2")
+        said = site.done(
+            "operator", "snapshot", "restore", "--yes", "--replace-tokens", "--token", own, backup, on="s2"
+        )
         assert ("(ana)" in said, "the token that you are using ends" in said) == (True, True), said
         assert site.client("s2").get("/v1/acl/token/self")["Name"] == "server s2"
         assert [status_of(site.client("s2", secret), "GET", "/v1/acl/tokens") for secret in (removed, own)] == [403] * 2
-        assert "that you are using" not in site.done("operator", "snapshot", "restore", backup, on="s2")
+        assert "that you are using" not in site.done("operator", "snapshot", "restore", "--yes", backup, on="s2")

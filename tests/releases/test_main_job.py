@@ -68,7 +68,7 @@ def test_a_large_register_and_the_command_line(running):
     assert "  register  " in cli("volume", "--help-all")
     cli("operator", "snapshot", "save", "backup.snap")
     cli("volume", "deregister", ids[0])
-    cli("operator", "snapshot", "restore", "backup.snap")
+    cli("operator", "snapshot", "restore", "--yes", "backup.snap")
     assert ids[0] in cli("volume", "status", ids[0])
     assert b"volstore_up{" in server.ask("GET", "/v1/metrics?format=prometheus", token=token)[1]
 

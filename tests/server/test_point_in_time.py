@@ -42,7 +42,7 @@ def test_before_a_restore_that_skipped_indexes_is_what_was_before_it() -> None:
             start += SECOND
             past.apply(encode(Stamped(start, command)))
         with pytest.raises(_Reached):
-            past.apply(encode(Stamped(start, RestoreBackup("r"))))
+            past.apply(encode(Stamped(start + SECOND, RestoreBackup("r"))))
         assert (past.fsm.state.index, past.fsm.digest()) == (index, digest)
 
 

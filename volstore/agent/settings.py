@@ -290,7 +290,8 @@ SETTINGS: tuple[Setting, ...] = (
         "backup_key_file",
         "FILE",
         path,
-        "A file from `volstore keys`, whose keys encrypt registry backups. Give every server the same file.",
+        "A file from `volstore keys`, whose keys encrypt registry backups. Give every server the same file. It is "
+        "needed with encryption_key_file, and if backup_to leads to another machine.",
         "none",
         True,
     ),

@@ -1,10 +1,11 @@
 """Puts a server's backup into its destination: a process of its own, started by the server (`scheduled_backups.py`).
 
-    python -m volstore.backup.deposit DESTINATION [--cluster ID --origin N --index N]
+    python -m volstore.backup.deposit DESTINATION [--cluster ID --origin N --index N] [--unencrypted]
         [--name NAME --size N --keep SECONDS]
 
 With `--name`, standard input is a backup of `--size` bytes, which is written to the destination. Then the cluster's
-old backups are removed (see `pruning.py`). Without `--name` the destination is only examined.
+old backups are removed (see `pruning.py`). Without `--name` the destination is only examined. `--unencrypted` says that
+the server has no key for backups, so a destination is refused unless it is a folder on this machine.
 
 Standard output gets lines of JSON. The first has `newest` (the date of the cluster's newest backup in seconds since
 1970, or 0 if there is none) and `problems`. Then comes `removed` for each backup that was removed, and `stay` with the
@@ -21,9 +22,12 @@ import argparse
 import json
 import sys
 import time
+from pathlib import Path
 
-from volstore.backup.destinations import Destination, DestinationError, destination_at
+from volstore.backup.destinations import Destination, DestinationError, Folder, destination_at
 from volstore.backup.pruning import Owner, prune, survey
+from volstore.backup.sealed import MAKE_A_KEY
+from volstore.linux.mounts import mountinfo
 
 
 def main() -> int:
@@ -37,10 +41,15 @@ def main() -> int:
     parser.add_argument("--cluster", default="")
     parser.add_argument("--origin", type=int, default=0)
     parser.add_argument("--index", type=int, default=0)
+    parser.add_argument("--unencrypted", action="store_true")
     asked = parser.parse_args()
     owner = Owner(asked.cluster, asked.origin, asked.index)
     try:
         where = destination_at(asked.destination)
+        if asked.unencrypted and not (isinstance(where, Folder) and mountinfo.is_local(Path(asked.destination))):
+            raise DestinationError(
+                f"backups hold secrets, so none goes to {asked.destination} unencrypted. {MAKE_A_KEY}"
+            )
         if not asked.name:
             _look_after(where, owner)
             return 0

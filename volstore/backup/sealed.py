@@ -21,6 +21,12 @@ from volstore.backup.archive import LARGEST_STATE, SEALED_FORMAT, BackupMeta, Ba
 BLOCK_BYTES = 1 << 20
 """Each block except the last holds this many bytes of the compressed state."""
 
+MAKE_A_KEY = (
+    "Run `volstore keys create FILE`, store a copy of that file, give it to each server as its backup_key_file, and "
+    'reload the servers: see "Encrypted backups" in docs/setups/recovery.md'
+)
+"""The cure for a backup that is refused because it wouldn't be encrypted."""
+
 _MAGIC = b"VSBACKUP"
 _SALT_BYTES = 16
 _HEADER_BYTES = len(_MAGIC) + _SALT_BYTES

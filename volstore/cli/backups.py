@@ -17,10 +17,11 @@ import click
 from volstore.backup.archive import BackupMeta, BadBackup, digest_header, unpack
 from volstore.backup.destinations import Bucket, DestinationError, StoredBackup, destination_at, located, new_name
 from volstore.backup.pruning import prune, survey
+from volstore.backup.sealed import MAKE_A_KEY, BackupKeys
 from volstore.cli_common import arguments
 from volstore.cli_common.output import Failed, Form, bytes_text, complain, echo, failing, fields, print_json, table
 from volstore.cli_common.paging import Paging, choice_options
-from volstore.cli_common.questions import has_terminal
+from volstore.cli_common.questions import confirm, has_terminal
 from volstore.cli_common.terminal import progress
 from volstore.client import ClientError, Headers, HttpError, SyncClient, members_of
 from volstore.common.text import printable
@@ -40,11 +41,6 @@ BUILDING = 660.0
 """The command waits so many seconds for a server that builds an earlier state from its log."""
 INCOMPLETE = 3
 """The command exits with this code if the backup may lack writes that its server has."""
-_UNSEALED = (
-    "this backup isn't encrypted, so whoever can read the bucket has the cluster's secrets, such as the password of "
-    "the volumes' backups. Run `volstore keys create FILE`, and give each server that file as its backup_key_file: see "
-    '"Encrypted backups" in docs/setups/recovery.md. Then save again, and delete this backup'
-)
 
 
 @click.group(cls=arguments.Group)
@@ -75,7 +71,8 @@ def snapshot() -> None:
 def save(client: SyncClient, file: str | None, stale: bool, from_log: bool, moment: str | None) -> None:
     """Save a registry backup to FILE, or into a folder under a name with the time (default: here).
 
-    FILE may be in S3-compatible storage: s3://BUCKET/FOLDER, see `volstore operator backup -h`.
+    FILE may be in S3-compatible storage: s3://BUCKET/FOLDER, see `volstore operator backup -h`. For that, and if
+    their data is encrypted, the servers need a backup_key_file.
 
     A TIME is "2026-01-31T14:05:00Z", "2026-01-31 14:05:00" here, or "14:05" of the last 24 hours. It is the beginning
     of its second: with the time that `volume history` shows of a mistake, the state is that before it. Exit code 3:
@@ -86,13 +83,13 @@ def save(client: SyncClient, file: str | None, stale: bool, from_log: bool, mome
     name = name or new_name(datetime.now(UTC))
     with failing("saving the snapshot"), progress("Fetching the state"):
         content, meta, lacks = fetch(client, moment, stale=stale, from_log=from_log)
+    if isinstance(place, Bucket) and not meta.key:
+        raise Failed(f"Backups hold secrets, so none goes to {file} unencrypted. {MAKE_A_KEY}")
     with placing(), progress(f"Writing {bytes_text(len(content))}"):
         place.write(name, content)
     sealed = f", sealed under backup key {meta.key}" if meta.key else ""
     then = f", of {meta.time}," if moment else ""
     echo(f"State at index {meta.index}{then} saved to {place.address(name)}{sealed}")
-    if isinstance(place, Bucket) and not meta.key:
-        complain(f"Warning: {_UNSEALED}")
     if lacks:
         complain(f"Warning: {lacks}")
         raise click.exceptions.Exit(INCOMPLETE)
@@ -111,14 +108,13 @@ def fetch(
     Returns the file, its header, and the reason why it may lack writes, which is "" if it is complete. `transient` says
     that nobody will keep the file.
     """
-    query = {name: "true" for name, given in (("stale", stale or from_log), ("from_log", from_log)) if given}
+    flags = {"stale": stale or from_log, "from_log": from_log, "transient": transient}
+    query = {name: "true" for name, given in flags.items() if given}
     if moment:
         query["as_of"] = arguments.read_moment(moment)
     path = f"/v1/operator/snapshot?{urlencode(query)}".rstrip("?")
     if moment or from_log:
         content, headers = _of_past(client, path)
-    elif transient:
-        content, headers = _uncounted(client, path)
     else:
         content, headers = client.transfer("GET", path)
     if headers.get("Digest", "") != digest_header(content):
@@ -134,17 +130,6 @@ def _lacks(headers: Headers) -> str:
             "`volstore operator recover` on this server's data directory first"
         )
     return headers.get("X-Volstore-Wrong-Date", "")
-
-
-def _uncounted(client: SyncClient, path: str) -> tuple[bytes, Headers]:
-    """Fetch a backup that the server doesn't count, so that it doesn't silence the alert about old backups. An older
-    server refuses the parameter for that, and is asked again without it."""
-    try:
-        return client.transfer("GET", f"{path}?transient=true")
-    except HttpError as error:
-        if error.status != HTTPStatus.BAD_REQUEST:
-            raise
-        return client.transfer("GET", path)
 
 
 def _of_past(client: SyncClient, path: str) -> tuple[bytes, Headers]:
@@ -232,20 +217,25 @@ def inspect(file: str, as_json: bool) -> None:
         fields(pairs)
 
 
-@snapshot.command(examples=["volstore operator backup restore backup.snap"])
+@snapshot.command(
+    examples=["volstore operator backup restore --dry-run backup.snap", "volstore operator backup restore backup.snap"]
+)
 @click.argument("file", type=click.Path())
-@click.option("--keep-tokens", is_flag=True, help="Keep the present tokens, policies, roles and ways to log in.")
-@click.option("--replace-tokens", is_flag=True, help="Take the backup's, though it has no management token.")
+@click.option("--dry-run", is_flag=True, help="Only list what would change.")
+@click.option("--other-cluster", is_flag=True, help="Take another cluster's backup, although this one has volumes.")
+@click.option("--keep-tokens", is_flag=True, help="With another cluster's backup: keep the tokens and policies here.")
+@click.option("--replace-tokens", is_flag=True, help="Take the backup's tokens and policies, even revoked ones.")
 @click.option("--allow-unsealed", is_flag=True, help="Take a backup that isn't encrypted where backups are.")
 @click.option("--hosts-checked", is_flag=True, help="In a new cluster: each node that the backup lacks is off or here.")
-@click.option("-y", "--yes", is_flag=True, help="Don't ask. Without a terminal, nothing is asked anyway.")
+@click.option("-y", "--yes", is_flag=True, help="Don't ask. A script needs this if anything is removed or changed.")
 @arguments.connected
-def restore(client: SyncClient, file: str, yes: bool, **said: bool) -> None:
+def restore(client: SyncClient, file: str, dry_run: bool, yes: bool, **said: bool) -> None:
     """Bring back the settings and volumes of the registry backup in FILE, or at s3://BUCKET/FOLDER/NAME.snap.
 
-    Each volume keeps the disk, the snapshots and the holders that it has now, and servers and nodes keep their tokens.
-    The command first lists what it will change, and asks on a terminal. To undo one deregistration, use
-    `volstore volume restore` instead.
+    Each volume keeps the disk, the snapshots and the holders that it has now. The cluster that made the backup also
+    keeps its present tokens, policies, roles and ways to log in, while a new cluster takes the backup's. The command
+    first lists what it will change, and asks on a terminal. To undo one deregistration, use `volstore volume restore`
+    instead.
 
     The restore is atomic: clients see the old state until it completes. For an encrypted backup the server needs its
     key (backup_key_file); `inspect` shows which one.
@@ -253,58 +243,58 @@ def restore(client: SyncClient, file: str, yes: bool, **said: bool) -> None:
     content = _read(file)
     meta = _checked(content, file)
     query = "&".join(f"{name}=true" for name, given in said.items() if given)
-    asks = not yes and has_terminal()
     with failing("restoring the snapshot"), progress("Comparing the backup with the present state"):
         preview = _preview(client, query, content)
-    _show(preview)
-    if asks:
-        _ask(meta, preview)
+    _show(preview, echo if dry_run else complain)
+    if dry_run:
+        echo(f"{_counts(preview)} Nothing was changed.")
+        return
+    if has_terminal() or _loses_something(preview):
+        confirm(f"{_counts(preview)}\nRestore the state of index {meta.index}?", yes=yes)
     with failing("restoring the snapshot"), progress(f"Restoring {bytes_text(len(content))}"):
         _, headers = client.transfer("PUT", f"/v1/operator/snapshot?{query}".rstrip("?"), content)
     echo(f"State of index {meta.index} restored, at index {headers.get('X-Nomad-Index', '')}")
-    if not said["keep_tokens"]:
-        echo("Tokens and policies are the backup's now, too: tokens that were made later are gone.")
     if preview["OpensBootstrap"]:
         complain(
             "Warning: anybody who reaches a server can now make a management token. Make it yourself at once: "
             "volstore acl bootstrap"
         )
-    if preview["Pauses"]:
-        complain(
-            "Failover, pruning, the bin's expiry and clean-ups are paused. See what would be destroyed with "
-            "`volstore operator failover status`, then run `volstore operator failover resume`."
-        )
+    complain(
+        "Failover, pruning, the bin's expiry and clean-ups are paused. In a new cluster, so are backups. See what "
+        "would be destroyed with `volstore operator failover status`, then run `volstore operator failover resume`."
+    )
 
 
 def _preview(client: SyncClient, query: str, content: bytes) -> dict[str, Any]:
-    """Ask what the restore would change. Raises ClientError."""
+    """Ask what the restore would change. Raises ClientError and Failed."""
     patient = SyncClient(client.connection, timeout=BUILDING, patience=0)
     answer, _ = patient.transfer("PUT", f"/v1/operator/snapshot/preview?{query}".rstrip("?"), content)
-    return dict(json.loads(answer))
+    preview = dict(json.loads(answer))
+    if "KeepsTokens" not in preview:
+        raise Failed("This server is older than 0.8, and its restore would revive revoked tokens: finish the upgrade")
+    return preview
 
 
-def _show(preview: dict[str, Any]) -> None:
+def _show(preview: dict[str, Any], say: Callable[[str], None]) -> None:
     differences = preview["Differences"]
-    _section("The restore removes:", list(_removed(preview["Removed"], differences)))
+    _section(say, "The restore removes:", list(_removed(preview["Removed"], differences)))
     for title, changes, total in (("adds", ("added",), "Added"), ("changes", ("changed", "claimed"), "Changed")):
         rows = [row for row in differences if row["Change"] in changes]
         lines = [_described(row["Kind"], row["Name"], row["Detail"]) for row in rows]
         if (more := preview[total] - len({(row["Kind"], row["Name"]) for row in rows})) and rows:
             lines.append(f"and {more} more")
-        _section(f"The restore {title}:", lines)
-    _section("Unlike in the backup:", preview["Unrestored"])
+        _section(say, f"The restore {title}:", lines)
+    _section(say, "Unlike in the backup:", preview["Unrestored"])
     if any(kind["Kind"] == "volume" for kind in preview["Removed"]):
-        complain("No disk is deleted: volstore volume restore ID brings a removed volume back.")
+        say("No disk is deleted: volstore volume restore ID brings a removed volume back.")
+    if preview["KeepsTokens"]:
+        say("The present tokens, policies, roles and ways to log in stay.")
+    else:
+        say("The backup's tokens, policies, roles and ways to log in replace the present ones.")
     if names := printable(listed(preview["RevivedTokens"])):
-        complain(
-            f"Warning: the restore brings back tokens, even if they were deleted on purpose: {names}. --keep-tokens "
-            "leaves them out, and `volstore acl token delete` ends a token afterwards."
-        )
+        say(f"These tokens of the backup will work, even if they were deleted on purpose: {names}.")
     if preview["EndsOwnToken"]:
-        complain(
-            "Warning: the token that you are using ends with the restore, so you will need one from the backup. "
-            "--keep-tokens keeps the present tokens."
-        )
+        say("Warning: the token that you are using ends with the restore, so you will need one from the backup.")
 
 
 def _removed(kinds: list[dict[str, Any]], differences: list[dict[str, Any]]) -> Iterator[str]:
@@ -320,20 +310,21 @@ def _described(kind: str, name: str, detail: str) -> str:
     return f"{kind} {name} ({detail})" if detail else f"{kind} {name}"
 
 
-def _section(title: str, lines: list[str]) -> None:
+def _section(say: Callable[[str], None], title: str, lines: list[str]) -> None:
     if lines:
-        complain(title)
+        say(title)
     for line in lines:
-        complain(f"* {line}")
+        say(f"* {line}")
 
 
-def _ask(meta: BackupMeta, preview: dict[str, Any]) -> None:
+def _counts(preview: dict[str, Any]) -> str:
     removed = sum(kind["Count"] for kind in preview["Removed"])
-    complain(f"{removed} to remove, {preview['Changed']} to change, {preview['Added']} to add.")
-    with suppress(click.Abort):  # The end of the input counts as "no".
-        if click.confirm(f"Replace the whole state with that of index {meta.index}?", err=True):
-            return
-    raise Failed("Nothing was changed")
+    return f"{removed} to remove, {preview['Changed']} to change, {preview['Added']} to add."
+
+
+def _loses_something(preview: dict[str, Any]) -> bool:
+    """Whether the restore does more than add. Settings don't count, as every restore changes the pause of failover."""
+    return any(row["Change"] != "added" and row["Kind"] != "setting" for row in preview["Differences"])
 
 
 def _read(file: str) -> bytes:
@@ -494,7 +485,6 @@ def diff(client: SyncClient, before: str, after: str, backup_key_file: Path | No
 def read_state(client: SyncClient, which: str, key_file: Path | None) -> State:
     """Read the state from a backup file, or have a server rebuild it for a moment. Raises Failed."""
     from volstore.backup.archive import BadBackup, unpack
-    from volstore.backup.sealed import BackupKeys
     from volstore.core.state import State
     from volstore.server.config.keys import KeysError, backup_keyring
 

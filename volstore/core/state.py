@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from volstore.core.acl.tables import Access
 from volstore.core.attachments.tables import Attachments
-from volstore.core.backups.rows import Ancestor, RestorePause
+from volstore.core.backups.rows import Ancestor, CopysPause, RestorePause
 from volstore.core.backups.upload import Upload
 from volstore.core.claims.counts import Job
 from volstore.core.claims.rows import Allocation
@@ -132,7 +132,9 @@ class State:
         self.schedules = Schedules(self.tombstones, self.note)
         self.refused_uses: Table[str, RefusedUses] = Table("refused-uses", RefusedUses, lambda row: row.node_id)
         self.tickets: Table[tuple[str, str], Ticket] = Table("tickets", Ticket, lambda row: row.key)
-        self.restore_pauses: Table[str, RestorePause] = Table("restore_pause", RestorePause, lambda row: "")
+        self.restore_pauses: Table[str, RestorePause] = Table(
+            "restore_pause", RestorePause, lambda row: "", grown(RestorePause, CopysPause)
+        )
         self.ancestors: Table[tuple[int, int], Ancestor] = Table("ancestors", Ancestor, lambda row: row.key)
         self.volume_backups = VolumeBackups(self.tombstones, self.note)
         self.replicas = Replicas()

@@ -29,7 +29,7 @@ from volstore.core.store.errors import ApiError
 from volstore.core.store.levels import LEVEL
 from volstore.http.server.members import MembersClient, MemberUnreachable
 from volstore.http.server.registry import ClusterView, LeadershipMoved, ServerView
-from volstore.server import logs
+from volstore.server import last_backup, logs
 from volstore.server.config.safeguards import safeguards_of, why_not_join
 from volstore.server.config.tls import Tls, key_digest
 from volstore.server.leader.autopilot import follow_moves, remove_the_dead
@@ -259,7 +259,7 @@ class LogAdmin:
         self._keys = keys
         self._started = clock.time()
         self._slow_syncs = 0
-        self._last_backup: float | None = None
+        self._last_backup = last_backup.read(disk.path)
         self.scheduled: ScheduledBackups | None = None
         self.notifier: Notifier | None = None
         self._joining = Obstacles()
@@ -333,8 +333,9 @@ class LogAdmin:
     def note_renewal(self, renews: bool, fault: str) -> None:
         self._renews, self._renewal_fault = renews, fault
 
-    def backup_made(self) -> None:
+    async def backup_made(self) -> None:
         self._last_backup = clock.time()
+        await last_backup.note(self._disk, self._last_backup)
 
     @property
     def failure(self) -> str:

@@ -33,7 +33,9 @@ from cluster.tools import recover as disaster
 from volstore.common import paths
 from volstore.common.private_files import replace_private
 from volstore.core.backups.commands import NoteRecovery
+from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.codec import Stamped, encode
+from volstore.core.store.levels import LEVEL
 from volstore.server.config.keys import BOOTSTRAP_RESET_FILE, KeysError, data_keyring, reset_text
 
 DEV_MARKER = "volstore-dev"
@@ -173,9 +175,7 @@ def plan_recovery(directory: Path, key_file: Path | None = None) -> str:
         f"The other members ({lost}) would no longer be members. Writes that they acknowledged may be lost, if this "
         "disk never got them. Writes that were never acknowledged may be kept.\n"
         "If another member's disk can be read too, compare first: the greater term wins, then the greater entry.\n"
-        "The other members must never run again on their present data directories.\n"
-        "Don't rehearse with a copy of a running cluster's directory: both clusters would prune the same backups of "
-        "the volumes. For a rehearsal, use a new cluster and `volstore volume backup setup --read-only`."
+        "The other members must never run again on their present data directories."
     )
 
 
@@ -189,9 +189,10 @@ def recover(directory: Path, key_file: Path | None = None, address: str = "") ->
         f"{plan.name} is a cluster of one now, with the new cluster id {plan.cluster_id}. Start it {how} (if its "
         "configuration has a cluster_id, put the new one there), check its state, then start new servers with empty "
         "data directories and --join.\n"
+        "The cluster saves no backups, and automatic failover is paused, until you run `volstore operator failover "
+        "resume`. Do that only if the original cluster is gone for good.\n"
         "With node agents: mounted volumes stay, but nodes get no others until you run `volstore node hosts-checked`. "
-        "All fences have ended: fence again each host that is still off. Automatic failover is paused until you run "
-        "`volstore operator failover resume`.\n"
+        "All fences have ended: fence again each host that is still off.\n"
         "In a cluster from `volstore setup`, run `systemctl start volstore`. `volstore status` then names each further "
         "step."
     )
@@ -202,7 +203,9 @@ def _plan(directory: Path, key_file: Path | None, *, for_real: bool, address: st
     try:
         if not for_real:
             return asyncio.run(disaster.plan(disk, keys))
-        first = lone_batch(os.urandom(16), encode(Stamped(time.time_ns(), NoteRecovery())))
+        # The only member has this build, so the recovery follows its rules, also if the data is an older release's.
+        commands = (encode(Stamped(time.time_ns(), command)) for command in (AdoptLevel(LEVEL), NoteRecovery()))
+        first = lone_batch(os.urandom(16), *commands)
         return asyncio.run(disaster.recover(disk, keys, random.SystemRandom(), address, first))
     except LogError as error:
         raise OfflineError(f"{directory}: {error}") from None

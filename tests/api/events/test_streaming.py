@@ -130,7 +130,7 @@ async def test_an_installed_snapshot_is_said_to_those_who_listen(api: Api) -> No
 
 
 async def test_a_restored_backup_is_said_to_every_reader(api: Api) -> None:
-    """Volumes came, went and changed without an event of their own: a reader's picture of them is out of date."""
+    """Volumes may have come, gone and changed without an event of their own, so a reader's picture is out of date."""
     await api.report_node()
     backup = b"".join(api.registry.fsm.capture().chunks())
     async with listen(api, "topic=CSIVolume:v&namespace=default") as stream:
@@ -144,7 +144,7 @@ async def test_a_restored_backup_is_said_to_every_reader(api: Api) -> None:
             assert api.registry.apply(command).status == 200
         line = await stream.told()
     assert line["Index"] == api.registry.state.index
-    assert [event["Type"] for event in line["Events"]] == ["SnapshotRestored"]
+    assert [event["Type"] for event in line["Events"]] == ["CSIVolumeDeregistered", "SnapshotRestored"]
 
 
 async def test_events_are_chosen_by_topic_key_and_namespace(api: Api) -> None:

@@ -76,8 +76,8 @@ def test_many_volumes_share_one_notice_which_the_released_fields_lack():
     assert (health.healthy, health.details, health.causes, health.warnings) == (True, [], [], [])
 
 
-def test_a_registry_without_hosts_has_no_notices():
-    machine, own = Machine(), status("s1", peers=PEERS[:1])
+def test_a_registry_without_hosts_has_no_notices_once_it_has_a_backup():
+    machine, own = Machine(), status("s1", peers=PEERS[:1], last_backup=1.0)
     machine.done(put_node(node("n1", node_plugins={"p": fingerprint()})))
     machine.register(volume("v"))
     assert list(of_cluster(seen(machine.state, asked=own, reports=[Report("s1", own)]))) == []

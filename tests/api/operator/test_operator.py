@@ -19,7 +19,8 @@ from volstore.api.operator.cluster_admin import NewPeer
 from volstore.backup.archive import digest_header, pack, unpack
 from volstore.backup.sealed import BackupKeys
 from volstore.core.attachments.problems import MOUNT_BROKEN, VOLUME_ABNORMAL
-from volstore.core.nodes.commands import DeleteNode
+from volstore.core.cluster_commands import AdvanceTime
+from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.rows import Node as NodeRow
 from volstore.core.problem import Problem
 
@@ -223,14 +224,15 @@ async def test_a_backup_is_sealed_where_there_is_a_key_and_restored_where_there_
     keys = BackupKeys(keyring)
     async for node in serving(keys):
         node.registry.apply(put_node(NodeRow(id="n1", name="hush")))
+        node.registry.apply(PutNamespace("prod"))
         sealed = await saved_by(node)
         meta, state = unpack(sealed)
         assert (meta.key, b"hush" in state) == (name, False)
         keyring.use([second, first])
         assert unpack(await saved_by(node))[0].key == key_name(key_id_of(second))
-        node.registry.apply(DeleteNode("n1"))
+        node.registry.apply(DeleteNamespace("prod"))
         assert (await node.do("PUT", "/v1/operator/snapshot", data=sealed))[0] == 200
-        assert node.registry.state.node("n1") is not None
+        assert node.registry.state.namespace("prod") is not None
     plain = pack(replace(meta, key="", version=1, size=len(opened := keys.opened(meta, state))), [opened])
     for has, known in ((), "none"), ((second,), f"only {key_name(key_id_of(second))}"):
         async for other in serving(BackupKeys(Keyring(has))):
@@ -251,7 +253,8 @@ async def test_a_backup_is_sealed_where_there_is_a_key_and_restored_where_there_
 
 
 async def test_a_restore_leaves_no_cluster_open_to_whoever_bootstraps_first(node: Node) -> None:
-    node.registry.apply(put_node(NodeRow(id="n1", name="n1")))
+    node.registry.apply(AdvanceTime(0, 0, 10**18))
+    node.registry.apply(PutNamespace("prod"))
     without_tokens, path = await saved_by(node), "/v1/operator/snapshot"
     async for guarded in serving(acl_enabled=True):
 
@@ -259,13 +262,12 @@ async def test_a_restore_leaves_no_cluster_open_to_whoever_bootstraps_first(node
             headers = {"X-Nomad-Token": secret}
             return await guarded.do("PUT", f"{path}{query}", data=without_tokens, headers=headers)
 
+        guarded.registry.apply(AdvanceTime(0, 0, 2 * 10**18))
         guarded.registry.apply(grant_token("a", sha256(b"mine").digest(), "a", "management"))
-        status, text = await restored("")
-        assert (status, "keep_tokens=true (--keep-tokens)" in text) == (409, True)
         assert (await restored("?keep_tokens=true&replace_tokens=true"))[0] == 400
-        assert guarded.registry.state.node("n1") is None
-        assert (await restored("?keep_tokens=true"))[0] == 200
-        assert guarded.registry.state.node("n1") is not None
+        assert guarded.registry.state.namespace("prod") is None
+        assert (await restored(""))[0] == 200
+        assert guarded.registry.state.namespace("prod") is not None
         assert (await restored("?replace_tokens=true"))[0] == 200  # its token was kept until now
         assert (await restored(""))[0] == 403
 

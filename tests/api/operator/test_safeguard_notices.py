@@ -2,14 +2,17 @@
 
 import pytest
 
-from tests.api.operator.helpers import PEERS, status
+from tests.api.operator.helpers import status
+from tests.core.machine import Machine, volume
 from tests.core.volume_backups.saving_fleet import SavingFleet
 from tests.problems import seen
 from volstore.api.health import checks
 from volstore.api.operator.cluster_admin import BackupSchedule
 from volstore.api.operator.health import Report
 from volstore.core.attachments.commands import ReportAttachments
+from volstore.core.backups.commands import NoteRecovery
 from volstore.core.facts.commands import SetFacts
+from volstore.core.failover.commands import PauseFailover
 from volstore.core.notify.commands import SetReceivers
 from volstore.core.standbys.commands import JoinQueue
 
@@ -33,20 +36,27 @@ def test_a_registry_backup_is_missed_only_while_a_volume_has_no_backups_of_its_o
     assert "no-registry-backup" not in kinds(fleet)
 
 
-@pytest.mark.parametrize(
-    ("place", "of_server", "is_exposed"),
-    [
-        ("s3://backups/volstore", {"peers": PEERS[:1]}, True),
-        ("s3://backups/volstore", {"backup_key": "0a"}, False),
-        ("/mnt/shared", {}, True),
-        ("/var/backups", {"peers": PEERS[:1]}, False),
-    ],
-)
-def test_registry_backups_with_secrets_must_not_leave_the_host_unencrypted(place, of_server, is_exposed):
-    fleet, schedule = SavingFleet(), BackupSchedule(place, 3600, 0, None, "", ())
-    assert "registry-backup-unencrypted" not in kinds(fleet, schedule=schedule, **of_server)
-    fleet.set_up()
-    assert ("registry-backup-unencrypted" in kinds(fleet, schedule=schedule, **of_server)) == is_exposed
+def test_a_registry_without_node_agents_is_told_that_it_has_no_backup():
+    machine = Machine()
+    machine.report("n1")
+    assert "no-registry-backup" not in kinds(machine)
+    machine.register(volume("v"))
+    assert "no-registry-backup" in kinds(machine)
+
+
+@pytest.mark.parametrize(("data_key", "backup_key"), [("", ""), ("0a", ""), ("", "0b"), ("0a", "0b")])
+def test_encrypted_data_needs_a_key_for_its_backups(data_key, backup_key):
+    found = kinds(Machine(), data_key=data_key, backup_key=backup_key)
+    assert ("registry-backup-needs-key" in found) == ((data_key, backup_key) == ("0a", ""))
+
+
+def test_a_recovered_cluster_says_that_it_saves_no_backups_until_it_is_resumed():
+    machine, schedule = Machine().measured(), BackupSchedule("/backups", 3600, 0)
+    machine.done(NoteRecovery())
+    assert "backups-paused" not in kinds(machine)
+    assert "backups-paused" in kinds(machine, schedule=schedule)
+    machine.done(PauseFailover(False))
+    assert "backups-paused" not in kinds(machine, schedule=schedule)
 
 
 @pytest.mark.parametrize("cure", [SetReceivers(url="http://127.0.0.1:1/topic"), SetReceivers(off=True)])

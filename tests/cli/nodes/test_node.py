@@ -126,6 +126,7 @@ async def test_a_drain_that_is_called_off_fails_its_monitor(claimed: InProcessRe
 async def test_the_status_of_the_cluster_names_a_dead_host_beside_the_lines_for_scripts(
     claimed: InProcessRegistry, cli: Cli
 ) -> None:
+    await cli("operator", "backup", "save", "registry.snap")
     before = await cli("status")
     claimed.apply(SetNodeStatus("host-node", "down"))
     after = await cli("status")

@@ -52,7 +52,7 @@ async def test_a_healthy_cluster_says_so_and_says_that_nothing_is_backed_up(flee
     ]
     assert lines[-2:] == [
         "Volume backups = 0 of 2 volumes backed up recently",
-        "Registry backup = none since the servers started",
+        "Registry backup = none",
     ]
 
 

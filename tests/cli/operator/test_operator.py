@@ -37,8 +37,7 @@ from volstore.cli import backups
 from volstore.cli.operator.health import risk_of_restarting
 from volstore.cli.volumes import overview
 from volstore.client import SyncClient
-from volstore.core.nodes.commands import DeleteNode
-from volstore.core.volumes.commands import RegisterVolumes
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.http.server.settings import HttpSettings
 from volstore.server.sample import sample_nodes
 
@@ -159,7 +158,7 @@ async def test_health_is_one_table_and_words(node: InProcessRegistry, cli: Cli) 
         "Certificates end = there are none",
         "Key of data      = not encrypted",
         "Key of backups   = not encrypted",
-        "Last backup      = none since the servers started",
+        "Last backup      = none",
         "Backup of        = the registry; for volumes, see volstore volume backup list",
     ]
     assert (await cli("operator", "snapshot", "save", "b.snap")).code == 0
@@ -173,7 +172,7 @@ async def test_health_on_a_terminal_speaks_of_servers_and_of_the_registry(
 ) -> None:
     monkeypatch.setattr(overview, "on_terminal", lambda: True)
     assert (await cli("operator", "health")).stdout.splitlines()[-3:] == [
-        "Registry backup  = none since the servers started",
+        "Registry backup  = none",
         "",
         "No problems. The cluster can't survive the loss of a server.",
     ]
@@ -216,7 +215,7 @@ def mode(file: str) -> int:
 
 
 async def test_a_backup_goes_there_and_back(node: InProcessRegistry, cli: Cli) -> None:
-    before = node.state.node_count()
+    node.apply(RegisterVolumes((volume("v", plugin_id="plugin-id1"),)))
     saved = await cli("operator", "snapshot", "save", "x.snap")
     assert (saved.code, saved.stderr) == (0, "")
     assert saved.stdout == f"State at index {node.state.index} saved to x.snap\n"
@@ -224,13 +223,10 @@ async def test_a_backup_goes_there_and_back(node: InProcessRegistry, cli: Cli) -
     shown = await cli("operator", "snapshot", "inspect", "x.snap")
     assert f"Cluster = {NODE.cluster_id}\n" in shown.stdout
     assert json.loads((await cli("operator", "snapshot", "inspect", "-json", "x.snap")).stdout)["Term"] == 2
-    for one in list(node.state.nodes()):
-        node.apply(DeleteNode(one.id))
-    assert node.state.node_count() == 0
-    restored = await cli("operator", "snapshot", "restore", "x.snap")
-    assert (restored.code, restored.stderr.splitlines()[0]) == (0, "The restore adds:")
-    assert restored.stderr.count("* node ") == node.state.node_count() == before
-    assert f"restored, at index {node.state.index}\nTokens and policies are the backup's now" in restored.stdout
+    node.apply(DeregisterVolume("default", "v"))
+    restored = await cli("operator", "snapshot", "restore", "--yes", "x.snap")
+    assert (restored.code, "The restore adds:\n* volume default/v\n" in restored.stderr) == (0, True)
+    assert restored.stdout.endswith(f"restored, at index {node.state.index}\n")
 
 
 async def test_a_backup_that_lacks_what_is_in_the_servers_log_says_so(
@@ -375,9 +371,13 @@ async def test_a_backup_goes_to_a_bucket_and_back(
 ) -> None:
     with bucket(monkeypatch) as name:
         to = f"s3://{name}/volstore"
+        refused = await cli("operator", "snapshot", "save", to)
+        assert (refused.code, "unencrypted. Run `volstore keys create FILE`" in refused.stderr) == (1, True)
+        content, meta = (await asyncio.to_thread(backups.fetch, SyncClient(patience=0)))[:2]
+        monkeypatch.setattr(backups, "fetch", lambda *_, **__: (content, replace(meta, key="0a"), ""))
         saved = await cli("operator", "snapshot", "save", to)
-        assert (saved.code, saved.stderr.partition(",")[0]) == (0, "Warning: this backup isn't encrypted")
-        address = saved.stdout.split()[-1]
+        assert (saved.code, saved.stderr) == (0, "")
+        address = saved.stdout.partition(",")[0].split()[-1]
         assert address.startswith(f"{to}/volstore-")
         assert files() == []
         (listed,) = json.loads((await cli("operator", "backup", "list", "-json", to)).stdout)
@@ -388,11 +388,6 @@ async def test_a_backup_goes_to_a_bucket_and_back(
         assert refused.stderr == f"{to} is a folder of backups; its newest one is {address}\n"
         assert "restored, at index" in (await cli("operator", "snapshot", "restore", address)).stdout
         assert (await cli("operator", "backup", "prune", "-keep=1h", to)).stdout == ""
-        content, meta = (await asyncio.to_thread(backups.fetch, SyncClient(patience=0)))[:2]
-        monkeypatch.setattr(backups, "fetch", lambda *_, **__: (content, replace(meta, key="0a"), ""))
-        assert (await cli("operator", "snapshot", "save", f"{to}/sealed.snap")).stderr == ""
-        missing = await cli("operator", "snapshot", "save", "s3://nowhere/x.snap")
-        assert (missing.code, missing.stderr) == (1, "s3://nowhere/x.snap: there is no such bucket\n")
 
 
 async def test_the_leaders_own_backups_are_shown_and_a_failure_is_a_problem(
@@ -413,7 +408,7 @@ async def test_the_leaders_own_backups_are_shown_and_a_failure_is_a_problem(
 
 async def test_a_backup_that_nobody_keeps_is_not_the_last_backup(node: InProcessRegistry, cli: Cli) -> None:
     assert (await cli("volume", "export", "-secrets")).code == 0
-    assert "= none since the servers started" in (await cli("operator", "health")).stdout
+    assert "= none" in (await cli("operator", "health")).stdout
 
 
 @pytest.mark.parametrize(("words", "field"), [("server members", "Name"), ("operator raft list-peers", "Node")])
@@ -455,7 +450,8 @@ async def test_an_earlier_moment_that_a_wrong_date_spoils_is_saved_with_a_warnin
 @pytest.mark.parametrize(
     ("terminal", "flags", "typed", "restores"),
     [
-        (False, (), "", True),
+        (False, (), "", False),
+        (False, ("--yes",), "", True),
         (True, ("-yes",), "", True),
         (True, (), "y", True),
         (True, (), "n", False),

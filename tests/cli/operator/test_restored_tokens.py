@@ -28,8 +28,8 @@ async def registry(cli, monkeypatch):
         yield api.registry
 
 
-@pytest.mark.parametrize("option", ["--yes", "--keep-tokens"])
-async def test_deleted_tokens_that_come_back_are_named(cli, registry, option):
+@pytest.mark.parametrize("option", [(), ("--replace-tokens",)])
+async def test_deleted_tokens_come_back_only_on_request_and_are_named(cli, registry, option):
     for name, ttl in (("ann", "1h"), ("expired", "5s")):
         made = await cli("acl", "token", "create", "--type=management", "--name", name, "--ttl", ttl)
         assert "an outage prolongs the token" in made.stderr
@@ -37,13 +37,14 @@ async def test_deleted_tokens_that_come_back_are_named(cli, registry, option):
     registry.apply(AdvanceTime(registry.state.log_time, 60 * 10**9))
     (ann,) = (token for token in registry.state.access.tokens if token.name == "ann")
     assert (await cli("acl", "token", "delete", ann.accessor_id)).code == 0
-    restored = await cli("operator", "backup", "restore", option, "x.snap")
-    assert (restored.code, "deleted on purpose: ann. " in restored.stderr) == (0, option == "--yes")
+    restored = await cli("operator", "backup", "restore", "--yes", *option, "x.snap")
+    assert (restored.code, "deleted on purpose: ann.\n" in restored.stderr) == (0, bool(option))
+    assert (registry.state.access.token(ann.accessor_id) is not None) == bool(option)
     assert "acl bootstrap" not in restored.stderr
 
 
 async def test_an_open_bootstrap_is_announced_with_its_cure(cli, registry, monkeypatch):
-    restored = await cli("operator", "backup", "restore", "--replace-tokens", "empty.snap")
+    restored = await cli("operator", "backup", "restore", "--yes", "--replace-tokens", "empty.snap")
     assert (restored.code, "at once: volstore acl bootstrap" in restored.stderr) == (0, True)
     monkeypatch.delenv("VOLSTORE_TOKEN")
     assert (await cli("acl", "bootstrap")).code == 0

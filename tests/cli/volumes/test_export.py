@@ -132,8 +132,7 @@ async def test_a_folder_gets_a_file_for_each_volume(
 
 async def test_a_caller_that_may_save_no_backup_gets_no_secrets(server: RecordedServer, cli: Cli) -> None:
     for command in (("export",), ("apply", "v.hcl")):
-        server.will_answer("GET", "/v1/operator/snapshot?transient=true", status=400, text="as an older server says")
-        server.will_answer("GET", "/v1/operator/snapshot", status=403, text="Permission denied")
+        server.will_answer("GET", "/v1/operator/snapshot?transient=true", status=403, text="Permission denied")
         write("v.hcl", FULL)
         refused = await cli("volume", *command, "-secrets")
         assert (refused.code, refused.stdout) == (1, "")

@@ -37,10 +37,10 @@ def test_tokens_and_what_they_may_do_stay_and_those_of_the_backup_do_not_come() 
     present = Machine().measured()
     grant(present, "new")
     present.register(volume("new"))
-    before = present.state.access
+    before = present.restored().state.access
     present.done(BeginRestore("r", len(backup), sha256(backup).digest()))
     present.done(RestorePiece("r", 1, backup))
-    present.done(RestoreBackup("r", keep_access=True))
+    present.done(RestoreBackup("r", keep_access=True, foreign=True))
 
     for state in (present.state, present.restored().state):  # the latter as a member that gets a snapshot has it
         access = state.access

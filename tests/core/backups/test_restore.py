@@ -19,9 +19,15 @@ from volstore.core.store.snapshot import SnapshotReader
 
 
 def rows(data: bytes) -> list[bytes]:
-    """All rows as they lie in the backup, but for the histories, which tell of a restore."""
+    """All rows as they lie in the backup, but for those that tell of a restore."""
     reader = SnapshotReader([data])
-    return [row for name, count in reader.header.tables for row in reader.rows(count) if name != "history"]
+    telling = ("history", "restore_pause", "failover_pause", "losses")
+    return [row for name, count in reader.header.tables for row in reader.rows(count) if name not in telling]
+
+
+def restore_elsewhere(machine: Machine, data: bytes, size: int = 400) -> None:
+    stage(machine, data, size=size)
+    machine.done(RestoreBackup("r", foreign=True))
 
 
 def filled(count: int) -> Machine:
@@ -39,11 +45,10 @@ def staged(machine: Machine) -> bool:
 def test_a_restored_backup_is_the_same_backup_again_row_by_row() -> None:
     source, target = filled(20), Machine()
     backup = backup_of(source)
-    target.report("other")
-    restore(target, backup)
+    restore_elsewhere(target, backup)
     assert rows(backup_of(target)) == rows(backup)
     again = Machine()
-    restore(again, backup_of(target))
+    restore_elsewhere(again, backup_of(target))
     assert rows(backup_of(again)) == rows(backup)
 
 
@@ -53,20 +58,18 @@ def test_the_index_after_a_restore_is_above_both_states(source_size: int, target
     backup = backup_of(source)
     stage(target, backup)
     before = target.state.index
-    outcome = target.done(RestoreBackup("r"))
+    outcome = target.done(RestoreBackup("r", foreign=True))
     assert outcome.index == target.state.index == target.state.restored_at > max(before, source.state.index)
     target.report("n1")
     assert target.state.index == outcome.index + 1
 
 
-def test_everybody_is_woken_and_the_state_is_another_object() -> None:
+def test_everybody_is_woken() -> None:
     machine = filled(3)
-    backup, before = backup_of(machine), machine.state
-    stage(machine, backup)
+    stage(machine, backup_of(machine))
     machine.fsm.take_events()
     machine.done(RestoreBackup("r"))
     assert machine.fsm.take_events() == [Restored()]
-    assert machine.state is not before
     assert machine.state.upload.announced is None
 
 
@@ -74,7 +77,7 @@ def test_log_time_does_not_go_back() -> None:
     source, target = Machine(), Machine()
     source.clock += 1000 * SECOND
     source.report("n1")
-    restore(target, backup_of(source))
+    restore_elsewhere(target, backup_of(source))
     assert target.state.log_time >= source.state.log_time
     early = Machine()
     backup = backup_of(early)
@@ -159,8 +162,7 @@ def test_rows_are_loaded_as_their_pieces_come_wherever_these_are_cut() -> None:
     data = backup_of(filled(30))
     for size in (11, 100, 1000, len(data)):
         machine = Machine()
-        stage(machine, data, size=size)
-        machine.done(RestoreBackup("r"))
+        restore_elsewhere(machine, data, size)
         assert rows(backup_of(machine)) == rows(data)
 
 
@@ -180,14 +182,14 @@ def test_a_damaged_row_in_the_middle_is_told_at_the_commit_alike_on_all_members(
 @pytest.mark.parametrize("by_a_snapshot", [False, True])
 def test_a_replaced_state_is_freed_without_the_garbage_collector(by_a_snapshot: bool) -> None:
     """A node hardly ever collects old objects, and never those from its start."""
-    machine = filled(3)
-    backup, replaced = backup_of(machine), weakref.ref(machine.state)
+    machine = Machine()
+    backup, replaced = backup_of(filled(3)), weakref.ref(machine.state)
     gc.disable()
     try:
         if by_a_snapshot:
             machine.fsm.restore([backup])
         else:
-            restore(machine, backup)
+            restore_elsewhere(machine, backup)
         assert replaced() is None
     finally:
         gc.enable()

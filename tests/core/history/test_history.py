@@ -304,10 +304,9 @@ def test_history_survives_a_restore_and_says_so() -> None:
     machine.done(RestorePiece("r", 1, backup))
     machine.done(RestoreBackup("r"))
     told = changes_of(machine.state, "default", "v")
-    assert (before, len(told), told[-1].cause) == (2, 3, changes.RESTORED)
+    assert (before, len(told), told[-1].cause) == (2, 4, changes.RESTORED)
     assert as_of(machine.state, "default", "v", machine.state.index) is not None
-    with pytest.raises(Forgotten, match=f"index {machine.state.restored_at}"):
-        as_of(machine.state, "default", "v", machine.state.index - 1)
+    assert as_of(machine.state, "default", "v", machine.state.index - 1) is None
 
 
 def test_a_change_takes_less_than_200_bytes_on_average() -> None:

@@ -225,7 +225,7 @@ def test_a_restore_keeps_the_disks_of_a_cluster_whose_nodes_were_removed(site, f
     remove_nodes(site)
     site.restore(backup, foreign=foreign)
     assert site.restored().fsm.digest() == site.fsm.digest()
-    assert site.kept() == [("kept", "dropped"), ("registered", "dropped")]
+    assert site.kept() == [("kept", "deregistered"), ("registered", "dropped")]
     add_nodes(site)
     assert [site.first_use(id).status for id in ("kept", "registered", "new")] == [409, 409, 200]
     site.done(RestoreVolume("default", "kept"))

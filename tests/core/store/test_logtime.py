@@ -333,11 +333,11 @@ def put_on(machine: Machine, backup: Machine) -> None:
     data = b"".join(backup.fsm.capture().chunks())
     machine.done(BeginRestore("r", len(data), hashlib.sha256(data).digest()))
     machine.done(RestorePiece("r", 1, data))
-    machine.done(RestoreBackup("r"))
+    machine.done(RestoreBackup("r", foreign=True))
 
 
 def test_time_stays_measured_when_an_old_backup_is_put_on() -> None:
-    machine, backup = filled(), poisoned()
+    machine, backup = Machine().measured(), poisoned()
     token(backup, "minute", 60 * SECOND)
     put_on(machine, backup)
     before = machine.state.log_time

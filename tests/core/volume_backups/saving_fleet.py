@@ -10,6 +10,8 @@ from tests.core.lifecycle.fleet import Fleet
 from tests.core.volume_backups.restic import Restic
 from tests.problems import of_registry
 from volstore.api.lifecycle.work import assigned, result_of
+from volstore.core.backups.commands import ConfirmNodes
+from volstore.core.failover.commands import PauseFailover
 from volstore.core.lifecycle.commands import ReportCall
 from volstore.core.volume_backups import catalogue, schedules
 from volstore.core.volume_backups.commands import BackUpVolume, RunBackups, SetUpBackups
@@ -51,6 +53,11 @@ class SavingFleet(Fleet):
         report = json.loads(told.result.context[jobs.REPORT]) | changes
         self.done(replace(told, result=replace(told.result, context={jobs.REPORT: json.dumps(report)})))
         return self.operation(id)
+
+    def resume(self):
+        """End the pause after a recovery, or after the restore of another cluster's backup."""
+        self.done(ConfirmNodes())
+        self.done(PauseFailover(False))
 
     def finish(self, command):
         """Do a command and all work that follows, and return the last of its operations."""

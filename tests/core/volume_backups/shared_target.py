@@ -20,6 +20,7 @@ from random import Random
 from tests.core.machine import SECOND
 from tests.core.volume_backups.saving_fleet import ADDRESS
 from tests.core.volume_backups.simulation import IDS, World
+from volstore.core.backups import pause
 from volstore.core.volume_backups import catalogue, commands, ownership
 from volstore.core.volume_backups.rows import is_repaired
 from volstore.protocol.backup_jobs import PASSWORD
@@ -54,6 +55,7 @@ class Cluster(World):
     def call(self, operation):
         before, report, after = self._held(), super().call(operation), self._held()
         assert self.way != 1 or before == after, "a cluster that only reads has written"
+        assert not pause.only_reads(self.state) or before == after, "a copy has written before it was resumed"
         self.made |= after.keys() - before.keys()
         for name in before.keys() - self.made:
             assert before[name] ^ after[name] <= self.named, "another cluster's backups were changed"

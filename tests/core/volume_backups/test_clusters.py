@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from tests.core.machine import fsm_at
 from tests.core.volume_backups.saving_fleet import ADDRESS
-from tests.core.volume_backups.two_clusters import KEY, V, beside, clean_up, saved_once
-from volstore.core.backups.commands import NoteRecovery
+from tests.core.volume_backups.two_clusters import KEY, MINUTE, V, beside, clean_up, saved_once
+from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.lifecycle.commands import DeleteVolume
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
@@ -35,6 +35,7 @@ def test_a_test_cluster_deletes_only_its_own_backups_unless_the_other_cluster_is
             test.fsm = fsm_at()
             test.measured()
         test.restore(real.backup(), foreign=True)
+        test.resume()
         test.live(120)
     test.save("test")
     clean_up(test)
@@ -64,6 +65,7 @@ def test_a_cluster_finds_its_own_repositories_again(way, level):
         fleet.set_up(secrets=KEY)
     else:
         fleet.done(NoteRecovery())
+        fleet.resume()
         fleet.live(120)
     assert (fleet.do(DeleteBackups(*V, only_earlier=True)).status, fleet.problems()) == (404, [])
     fleet.save("again")
@@ -84,6 +86,7 @@ def test_a_repository_from_the_lost_part_of_the_log_goes_on_with_its_volume(flee
     fleet.save("real")
     fleet.fsm = survivor
     fleet.done(NoteRecovery())
+    fleet.resume()
     fleet.live(120)
     fleet.save("again")
     assert (len(fleet.place.folders), clusters(fleet)) == (1, ["", ""])
@@ -103,6 +106,31 @@ def test_a_namespace_that_is_made_again_does_not_own_the_former_backups(fleet):
     assert clusters(fleet, "lab") == [ownership.cluster_name(fleet.state)]
 
 
+@pytest.mark.parametrize("way", ["recovered", "restored"])
+def test_a_copy_of_a_cluster_writes_nothing_to_the_target_until_it_is_resumed(way):
+    real = saved_once()
+    real.done(commands.TuneBackups("default", MINUTE, MINUTE))
+    copy = beside(real)
+    if way == "recovered":
+        copy = real
+        copy.done(NoteRecovery())
+        copy.done(ConfirmNodes())
+    else:
+        copy.restore(real.backup(), foreign=True)
+    before = deepcopy(copy.places)
+    copy.live(400)
+    copy.restore(copy.backup())
+    copy.live(120)
+    for command in (BackUpVolume(*V), DeleteBackups(*V, copy.listed()[0].id)):
+        assert "run volstore operator failover resume" in copy.do(command).text
+    copy.finish(commands.CheckBackups(*V))
+    assert (copy.places, copy.given[-1].may_lock, "backups-paused" in copy.problems()) == (before, False, True)
+    assert not {"backup-fails", "backup-vanished"} & set(copy.problems())
+    copy.resume()
+    copy.live(120)
+    assert (copy.places != before, "backups-paused" in copy.problems()) == (True, False)
+
+
 def test_a_cluster_that_only_reads_writes_nothing_until_it_is_told_to():
     real = saved_once()
     test, before = beside(real), deepcopy(real.places)
@@ -113,6 +141,7 @@ def test_a_cluster_that_only_reads_writes_nothing_until_it_is_told_to():
     test.set_up()
     clean_up(test)
     test.done(NoteRecovery())
+    test.resume()
     test.live(120)
     deletes = DeleteBackups(*V, test.listed()[0].id), commands.DeleteOthersBackups(*V, *clusters(test))
     assert all("only reads" in test.do(command).text for command in (BackUpVolume(*V), *deletes))

@@ -133,6 +133,7 @@ def test_a_reading_does_not_clear_the_damage_that_a_check_has_found(fleet):
 def test_after_a_recovery_no_job_begins_until_the_target_was_read(fleet):
     fleet.save("monday")
     fleet.done(NoteRecovery())
+    fleet.resume()
     for command in (BackUpVolume(*KEY), DeleteBackups(*KEY), CheckBackups(*KEY), CreateFromBackup("default", "w", "v")):
         assert "hasn't been read yet" in fleet.do(command).text
 

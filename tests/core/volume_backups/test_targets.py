@@ -233,6 +233,7 @@ def test_a_rebuilt_cluster_reads_the_target_instead_of_trusting_the_registry_bac
     assert new.listed() == []
     new.live(120)
     assert new.saved_contents() == ["made since"]
+    new.resume()
     new.save("after")
     assert (len(new.place.folders), new.saved_contents()) == (2, ["made since", "after"])
 
@@ -242,6 +243,7 @@ def test_after_a_recovery_a_temporary_volume_is_left_to_people(fleet):
     fleet.begun(CreateFromBackup("default", "w", "v"))
     fleet.done(fleet.call(fleet.assigned()[0]))
     fleet.done(NoteRecovery())
+    fleet.resume()
     fleet.place.is_away = True
     fleet.live(1000)
     assert (len(fleet.driver.disks), fleet.listed(), fleet.problems()) == (2, [], ["backup-fails"])

@@ -13,14 +13,19 @@ import pytest
 import structlog
 from structlog.testing import capture_logs
 
+from cluster.sealing import Keyring
 from tests.backup.helpers import OWNER, backup, save
 from tests.backup.storage import bucket
 from tests.process.agents import until
+from volstore.backup.archive import pack, unpack
 from volstore.backup.destinations import destination_at
+from volstore.backup.sealed import BackupKeys
 from volstore.server.leader import scheduled_backups
 from volstore.server.leader.scheduled_backups import ScheduledBackups
 
 BACKUP = backup(0)
+_META, _STATE = BackupKeys(Keyring([bytes(32)])).seal(unpack(BACKUP)[0], [b"state"])
+SEALED = pack(_META, [_STATE])
 CAN_NOT_REMOVE = """
 import pathlib, sys
 from volstore.backup import deposit
@@ -40,15 +45,21 @@ def fast(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(scheduled_backups, "LOOK_EVERY", 0.01)
 
 
-async def made() -> bytes:
-    return BACKUP
-
-
 @asynccontextmanager
 async def running(
-    to: str, every: float, leads: Callable[[], bool] = lambda: True, saved: Callable[[], None] = lambda: None
+    to: str,
+    every: float,
+    leads: Callable[[], bool] = lambda: True,
+    saved: Callable[[], None] = lambda: None,
+    seals: Callable[[], bool] = lambda: False,
 ) -> AsyncIterator[ScheduledBackups]:
-    backups = ScheduledBackups(to, every, 3600.0, leads=leads, make=made, saved=saved, owner=lambda: OWNER)
+    async def note() -> None:
+        saved()
+
+    async def made() -> bytes:
+        return SEALED if seals() else BACKUP
+
+    backups = ScheduledBackups(to, every, 3600.0, leads=leads, make=made, saved=note, owner=lambda: OWNER, seals=seals)
     work = asyncio.create_task(backups.run())
     yield backups
     work.cancel()
@@ -60,11 +71,16 @@ async def test_a_leader_saves_what_is_due_and_the_next_one_goes_on(monkeypatch: 
     with bucket(monkeypatch) as name:
         to = f"s3://{name}/volstore"
         there = destination_at(to)
-        async with running(to, 3600.0) as backups:
+        keys: list[str] = []
+        async with running(to, 3600.0, seals=lambda: bool(keys)) as backups:
+            await until(lambda: "unencrypted. Run `volstore keys create FILE`" in backups.view().fault)
+            assert there.kept() == []
+            keys.append("reloaded")
             await until(lambda: backups.view().last)
+            assert backups.view().fault == ""
         (saved,) = there.kept()
-        assert there.read(saved.name) == BACKUP
-        async with running(to, 3600.0) as backups:
+        assert there.read(saved.name) == SEALED
+        async with running(to, 3600.0, seals=lambda: True) as backups:
             await until(lambda: backups.view().last)
             assert backups.view().last == saved.date
         assert there.kept() == [saved]

@@ -183,7 +183,7 @@ CHECKS = [
         lambda seen, volume: began_empty.of_volume(seen.state, volume, seen.now),
     ),
     Check(lambda seen: began_empty.notices(seen.state, seen.now), _of_no_volume, only_notices=True),
-    Check(lambda seen: registry_backups.unencrypted(seen.state, seen.servers), _of_no_volume),
+    Check(lambda seen: registry_backups.withheld(seen.state, seen.servers), _of_no_volume),
     Check(lambda seen: registry_backups.without_backup(seen.state, seen.servers), _of_no_volume, only_notices=True),
 ]
 """Causes come before their effects."""

@@ -73,7 +73,7 @@ class ServerStatus:
     - `renews` is true if the server renews its certificate by itself, and `renewal_fault` says why it can't.
     - `revoked_callers` has the names in the revoked certificates that it refused in the last hour.
     - `data_key` and `backup_key` name the keys that encrypt its files and its backups, and are "" without a key.
-    - `last_backup` is when it last made a backup of the current state, or None if it hasn't since it started.
+    - `last_backup` is when it last made a backup of the current state, or None if it never has.
       `schedule` is None unless backup_to is set.
     - `advertised` is the Raft address with which it was started; the log may have another. `listens` is its raft_addr,
       and `started` is when its process began.
@@ -175,7 +175,7 @@ class ClusterAdmin(Protocol):
 
     def status(self) -> ServerStatus: ...
 
-    def backup_made(self) -> None:
+    async def backup_made(self) -> None:
         """Note that this server has just made a backup of the current state."""
         ...
 

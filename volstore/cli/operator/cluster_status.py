@@ -212,10 +212,10 @@ def _show_incidents(client: SyncClient) -> None:
 
 
 def _registry_backup(health: Row | None) -> list[tuple[str, str]]:
-    """A server knows the backups that it made since it started, and the leader also those of the schedule."""
+    """A server knows the backups that it has made, and the leader also those of the schedule."""
     if health is None:
         return []
     servers = [member["Node"] for member in health["Nodes"] if member["Node"]]
     times = [when for one in servers for when in (one["last_backup"], (one["schedule"] or {}).get("last"))]
     last = max(filter(None, times), default=0)
-    return [("Registry backup", ago(int(last * 1e9), time.time()) if last else "none since the servers started")]
+    return [("Registry backup", ago(int(last * 1e9), time.time()) if last else "none")]

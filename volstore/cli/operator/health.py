@@ -133,9 +133,7 @@ def _care(servers: list[dict[str, Any]]) -> list[tuple[str, str]]:
     ends = [(days, server["name"]) for server in servers if (days := server["certificate_days"]) is not None]
     saved = [(when, server["name"]) for server in servers if (when := server["last_backup"]) is not None]
     (days, first), (when, last) = min(ends, default=(0, "")), max(saved, default=(0, ""))
-    backup = (
-        f"{datetime.fromtimestamp(when):%Y-%m-%d %H:%M:%S} (by {last})" if last else "none since the servers started"
-    )
+    backup = f"{datetime.fromtimestamp(when):%Y-%m-%d %H:%M:%S} (by {last})" if last else "none"
     end = f"in {days:.0f} days" if days > 0 else f"{-days:.0f} days ago"
     # Scripts read the line "Last backup", so a line of its own says what that means.
     in_a_pipe = [("Last backup", backup), ("Backup of", "the registry; for volumes, see volstore volume backup list")]

@@ -26,6 +26,7 @@ from volstore.core.nodes.plugins import put_plugin
 from volstore.core.nodes.rows import Plugin, reported
 from volstore.core.replicas import doubt as replicas
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.tombstones import NODE
 from volstore.core.volume_backups import targets
 from volstore.core.volumes.rows import Volume
@@ -47,6 +48,8 @@ def inherit(state: State, backup: Backup) -> None:
     replicas.inherit(state, theirs, backup.gone)
     _snapshots(state, backup)
     _leaks(state, theirs)
+    if state.has(levels.RESTORES_LEAVE_MACHINES):
+        _claims(state, theirs)
     _holders(state, backup, volumes, new_hosts)
     for node_id in sorted(removed):
         release_node(state, node_id)
@@ -158,6 +161,19 @@ def _leaks(state: State, theirs: State) -> None:
                 state.lifecycle.store(replace(operation, late_until=0, modify_index=state.index))
             else:
                 restoring.stop(state, operation, "a backup was restored", may_have_run=True)
+
+
+def _claims(state: State, theirs: State) -> None:
+    """Give an unused volume that both clusters know the claims that only the backup knows. A node agent reports its
+    mounts by itself, but nothing else would tell this cluster of a scheduler's writer."""
+    for held in theirs.oldest_volumes():
+        volume = state.volume(held.namespace, held.id) if held.in_use else None
+        if volume is None or disk_key(volume) != disk_key(held) or theirs.attachments.of_volume(*disk_key(held)):
+            continue
+        is_known = any(map(state.allocation, (*held.read_claims, *held.write_claims)))
+        if not (is_known or after_restore.is_needed(state, volume) or state.sharing_disk_in_use(volume)):
+            claimed = after_restore.with_claims_of(volume, held)
+            state.put_volume(replace(claimed, modify_index=state.index, touch_index=state.index))
 
 
 def _holders(state: State, backup: Backup, volumes: list[Volume], new_hosts: list[str]) -> None:

@@ -3,21 +3,44 @@
 A restore brings back old settings, such as a schedule that keeps fewer snapshots, and it often follows a mistake that
 isn't yet understood. So schedules don't prune, the bin doesn't expire, and clean-ups wait. Snapshots are still taken,
 and a delete that somebody asks for after the restore is carried out. at_stake.py lists what waits.
+
+A cluster that was recovered, or restored from another cluster's backup, may be a rehearsal beside the original, and has
+the original's backup targets. So during its pause, such a cluster also saves no backups of volumes or of the registry.
 """
 
 from __future__ import annotations
 
-from volstore.core.backups.rows import RestorePause
+from volstore.core.backups.rows import CopysPause, RestorePause
 from volstore.core.lifecycle.rows import CLEAN_UP, DELETE, DELETE_SNAPSHOT, VolumeOperation
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.protocol.backup_jobs import PRUNE
 
 RESTORED, RECOVERED = "a backup was restored", "the cluster was recovered"
 WAITS = "it waits for volstore operator failover resume"
 
 
-def begin(state: State, why: str) -> None:
-    state.restore_pauses.put(RestorePause(state.index, why))
+def begin(state: State, why: str, *, is_copy: bool = False) -> None:
+    """`is_copy` says that the state has just been taken from another cluster. A further restore doesn't undo that."""
+    if state.has(levels.COPIES_ONLY_READ) and (is_copy or only_reads(state)):
+        state.restore_pauses.put(CopysPause(state.index, why, is_copy=True))
+    else:
+        state.restore_pauses.put(RestorePause(state.index, why))
+
+
+def only_reads(state: State) -> bool:
+    """Whether the cluster must write nothing to backup targets, and to the place of its registry backups."""
+    return isinstance(state.restore_pauses.get(""), CopysPause)
+
+
+def why_no_backups(state: State) -> str:
+    """Return why `only_reads` is true, with the cure, or "" if it isn't. Stored refusals have this text."""
+    if not only_reads(state):
+        return ""
+    return (
+        f"{reason(state)}, and the original cluster may still run, so no backup is saved or deleted here: once the "
+        "original is gone for good, run volstore operator failover resume"
+    )
 
 
 def reason(state: State) -> str:

@@ -28,9 +28,9 @@ index is used twice."""
 def note(state: State, *, leaps: bool) -> None:
     ancestors = ancestors_of(state)
     begin(state, recovered=True, checked=False, leaps=leaps)
-    if state.has(levels.RESTORE_PAUSE) and state.attachments.used:
+    if state.has(levels.RESTORES_LEAVE_MACHINES) or (state.has(levels.RESTORE_PAUSE) and state.attachments.used):
         note_ancestors(state, ancestors)
-        pause.begin(state, pause.RECOVERED)
+        pause.begin(state, pause.RECOVERED, is_copy=True)
         if state.has(levels.RECOVERY_PAUSES_REPLICAS):
             state.failover.pauses.put(FailoverPause(paused=True, reason=pause.RECOVERED, index=state.index))
     restoring.stop_all(state, pause.RECOVERED)
@@ -74,8 +74,7 @@ def confirm(state: State) -> Refusal | None:
 def ancestors_of(state: State) -> list[Ancestor]:
     """Return the stretches of logs that the state knows: those that it has inherited, and its own since its last
     loss."""
-    loss, origin = state.attachments.loss, state.timers.origin
-    own = [Ancestor(origin, loss.index if loss is not None else 0, state.index)] if origin else []
+    own = [Ancestor(*stretch_of(state), state.index)] if state.timers.origin else []
     return [*state.ancestors, *own]
 
 
@@ -88,6 +87,12 @@ def note_ancestors(state: State, ancestors: list[Ancestor]) -> None:
 def is_ancestor(state: State, backup: State) -> bool:
     """Whether the cluster has inherited all that the backup knows, although the backup is another cluster's."""
     return any(row.origin == backup.timers.origin and row.first <= backup.index <= row.last for row in state.ancestors)
+
+
+def stretch_of(state: State) -> tuple[int, int]:
+    """Return the key of the stretch of the log in which a state lies."""
+    loss = state.attachments.loss
+    return state.timers.origin, loss.index if loss is not None else 0
 
 
 def _wake_hosts(state: State) -> None:

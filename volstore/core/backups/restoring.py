@@ -1,9 +1,9 @@
 """Restores a backup. What people declared comes back, and what mirrors the world stays as it is (belongings.py).
 
-A cluster with node agents or disks is changed in place (declared.py), so a table that nobody thought of is left alone.
-If the backup is another cluster's, the cluster first inherits what only the backup knows (inheriting.py).
+The cluster is changed in place (declared.py), so a table that nobody thought of is left alone. If the backup is another
+cluster's, the cluster first inherits what only the backup knows (inheriting.py).
 
-Any other cluster has no world to mirror: it is new, or only lists volumes that others manage. It becomes the backup.
+Only a new cluster has no world to mirror. It becomes the backup.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from volstore.core.lifecycle.disks import lives
 from volstore.core.lifecycle.queue import operations, outcomes, restoring
 from volstore.core.lifecycle.rows import DELETE, DELETE_SNAPSHOT, NEVER, QUEUED
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volume_backups import ownership
 
 
@@ -32,6 +33,16 @@ def knows_the_world(state: State) -> bool:
     has_made = bool(lifecycle.snapshots) or any(disk.csi_name for disk in lifecycle.disks)
     may_have_made = bool(lifecycle.unfinished() or lifecycle.leaked())
     return state.attachments.used or has_made or may_have_made or bool(state.deletions.disks)
+
+
+def _becomes_the_backup(state: State, backup: State, *, news: bool) -> bool:
+    """Whether the cluster knows nothing that a restore must leave alone. Older rules counted only what node agents
+    report, so a scheduler's nodes and claims were lost."""
+    if knows_the_world(state):
+        return False
+    if not state.has(levels.RESTORES_LEAVE_MACHINES):
+        return news or not knows_the_world(backup)
+    return news and not (state.volume_count() or state.kept or state.node_count() or state.allocation_rows)
 
 
 def is_news(state: State, backup: State, *, foreign: bool) -> bool:
@@ -49,17 +60,17 @@ def restore(state: State, backup: State, *, keep_access: bool, foreign: bool, ho
     news, protected = is_news(state, backup, foreign=foreign), safeguards.protected_volumes(state)
     access = None if keep_access else restored_access(state, backup, foreign=foreign)
     ancestors = recovery.ancestors_of(backup) if news else []
-    if knows_the_world(state) or (knows_the_world(backup) and not news):
-        after = state
-        _change_in_place(state, backup, access, news=news, foreign=foreign, hosts_checked=hosts_checked)
-    else:
+    if _becomes_the_backup(state, backup, news=news):
         after = backup
         _become(state, backup, access, foreign=foreign, hosts_checked=hosts_checked)
+    else:
+        after = state
+        _change_in_place(state, backup, access, news=news, foreign=foreign, hosts_checked=hosts_checked)
     after.notifications = state.notifications.after_restore(backup.notifications)
     safeguards.protect_again(after, protected)
-    if after is state or knows_the_world(after):
+    if state.has(levels.RESTORES_LEAVE_MACHINES) or after is state or knows_the_world(after):
         recovery.note_ancestors(after, ancestors)
-        _pause(after)
+        _pause(after, is_copy=news)
 
 
 def _change_in_place(
@@ -142,9 +153,9 @@ def _keep_unknown_disks(state: State, backup: State) -> None:
     keeping.take_held_names(backup, state)
 
 
-def _pause(state: State) -> None:
+def _pause(state: State, *, is_copy: bool) -> None:
     """Pause failover, because the backup's fence devices and settings may be outdated, and pause all destruction."""
-    pause.begin(state, pause.RESTORED)
+    pause.begin(state, pause.RESTORED, is_copy=is_copy)
     state.failover.pauses.put(FailoverPause(paused=True, reason=pause.RESTORED, index=state.index))
     for fence in state.failover.present():
         state.attachments.touch(fence.executor, state.index)

@@ -13,6 +13,13 @@ class RestorePause(Frozen, frozen=True):
     why: str
 
 
+class CopysPause(RestorePause, frozen=True):
+    """The pause of a cluster that has got another cluster's registry, by a recovery or a restore. That other cluster
+    may still run. `is_copy` is always true, because the forms of a row differ by their number of fields."""
+
+    is_copy: bool
+
+
 class Ancestor(Frozen, frozen=True):
     """A stretch of another cluster's log that this cluster has inherited, by a restore or a recovery. `origin` is that
     cluster's (store/logtime.py). A backup from the indexes `first` to `last` knows nothing that this cluster doesn't.

@@ -125,6 +125,13 @@ def _defined(present: StatedVolume, wanted: Volume, *, is_held: bool) -> StatedV
     return replace(row, **{name: getattr(present, name) for name in names})
 
 
+def with_claims_of(volume: Volume, held: Volume) -> Volume:
+    """Return the volume with the claims of another row of its disk, and with the modes that those claims use."""
+    names = (*_CLAIMS, *_MODES, *_CAPABILITIES)
+    source = replace(keeping.without_claims(held), **{name: getattr(held, name) for name in _CLAIMS})
+    return replace(keeping.without_claims(volume), **{name: getattr(source, name) for name in names})
+
+
 def _define(state: State, present: Volume, wanted: Volume) -> None:
     if present == wanted:
         return

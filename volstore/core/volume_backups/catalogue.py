@@ -10,6 +10,7 @@ from typing import NamedTuple
 from msgspec.structs import asdict, replace
 
 from volstore.common.text import command_line
+from volstore.core.backups import pause
 from volstore.core.lifecycle.disks import lives
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.rules import Refusal, quoted, short
@@ -68,7 +69,9 @@ def target_refusal(state: State, namespace: str) -> Refusal | None:
 
 
 def writing_refusal(state: State, namespace: str) -> Refusal | None:
-    """Refuse a job that writes, as `target_refusal` does, and also if the namespace only reads its target."""
+    """Refuse a job that writes, as `target_refusal` does, and also if the target may only be read."""
+    if why := pause.why_no_backups(state):
+        return Refusal(409, f"validation: {why}")
     if state.volume_backups.is_read_only(namespace):
         text = f"namespace {namespace} only reads its backup target: see --read-write in volstore volume backup setup"
         return Refusal(409, f"validation: {text} --help")

@@ -7,6 +7,7 @@ from itertools import islice
 
 from msgspec.structs import asdict, replace
 
+from volstore.core.backups import pause
 from volstore.core.events import Event, VolumeChanged
 from volstore.core.facts.rows import VolumeFacts
 from volstore.core.lifecycle import guards
@@ -126,7 +127,11 @@ def _is_crowded(state: State, namespace: str) -> bool:
 
 
 def _must_wait(state: State, namespace: str) -> bool:
-    return _is_crowded(state, namespace) or catalogue.target_refusal(state, namespace) is not None
+    return (
+        pause.only_reads(state)
+        or _is_crowded(state, namespace)
+        or catalogue.target_refusal(state, namespace) is not None
+    )
 
 
 def _stop_those_without_node(state: State, backups: list[VolumeOperation]) -> None:

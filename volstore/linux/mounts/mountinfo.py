@@ -15,6 +15,7 @@ import time
 import weakref
 from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
+from pathlib import Path
 from types import TracebackType
 from typing import NamedTuple
 
@@ -24,6 +25,9 @@ _SKIPS_LINES = tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) < (5,
 """Before Linux 5.8, an unmount during a reading can make the kernel skip the lines of other mounts. Such a reading must
 be repeated. Later kernels keep their place in the table."""
 _ESCAPE = re.compile(rb"\\([0-7]{3})")
+
+
+_LOCAL = ("ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "vfat", "exfat", "ntfs3", "tmpfs", "overlay")
 
 
 class Mount(NamedTuple):
@@ -171,6 +175,12 @@ def plain(field: bytes) -> str:
     if b"\\" in field:
         field = _ESCAPE.sub(lambda found: bytes([int(found[1], 8)]), field)
     return field.decode(errors="surrogateescape")
+
+
+def is_local(path: Path) -> bool:
+    """Whether the path is known to lead to a file system of this machine. This hangs if the path's storage does."""
+    mount = read().holding(str(path.resolve()))
+    return mount is not None and mount.fs_type in _LOCAL
 
 
 def read() -> MountTable:

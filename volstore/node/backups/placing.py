@@ -13,7 +13,6 @@ from volstore.linux.process import children
 from volstore.protocol.backup_jobs import Catalogue
 
 _SECONDS = 15.0
-_LOCAL = ("ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "vfat", "exfat", "ntfs3", "tmpfs", "overlay")
 _MARKS_OF_STORAGE = (".volstore", ".node-id")
 """The plugin for directories keeps one of these files in the folder that has its volumes."""
 
@@ -29,6 +28,5 @@ async def with_place(page: Catalogue, target: str) -> Catalogue:
 
 def _look(target: Path) -> bytes:
     folder = target.resolve()
-    mount = mountinfo.read().holding(str(folder))
     marked = (one for one in (folder, *folder.parents) if any((one / name).is_file() for name in _MARKS_OF_STORAGE))
-    return msgspec.json.encode((mount is not None and mount.fs_type in _LOCAL, str(next(marked, ""))))
+    return msgspec.json.encode((mountinfo.is_local(folder), str(next(marked, ""))))

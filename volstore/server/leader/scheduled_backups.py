@@ -15,6 +15,7 @@ from typing import Any
 import structlog
 
 from volstore.api.operator.cluster_admin import BackupSchedule
+from volstore.backup.archive import HEAD_BYTES, peek
 from volstore.backup.destinations import DestinationError, new_name
 from volstore.backup.pruning import Owner
 from volstore.core.store.errors import ApiError, NoLeader
@@ -37,8 +38,9 @@ _log = structlog.get_logger("volstore.backups")
 class ScheduledBackups:
     """Saves a backup at the destination `to` every `every` seconds, and keeps each backup for `keep` seconds.
 
-    `make` makes a backup, and `saved` is called once it has been stored. `owner` identifies this cluster. A new leader
-    asks the destination when the newest backup was written, so the schedule survives a change of leader.
+    `make` makes a backup, and `saved` is called once it has been stored. `owner` identifies this cluster, and `seals`
+    says whether its backups are encrypted. A new leader asks the destination when the newest backup was written, so the
+    schedule survives a change of leader.
     """
 
     def __init__(
@@ -49,14 +51,16 @@ class ScheduledBackups:
         *,
         leads: Callable[[], bool],
         make: Callable[[], Awaitable[bytes]],
-        saved: Callable[[], None],
+        saved: Callable[[], Awaitable[None]],
         owner: Callable[[], Owner],
+        seals: Callable[[], bool],
     ) -> None:
         self._to, self._every, self._keep = to, every, keep
         self._leads = leads
         self._make = make
         self._saved = saved
         self._owner = owner
+        self._seals = seals
         self._problems: tuple[str, ...] = ()
         self._looked = 0.0
         self._last: float | None = None
@@ -68,8 +72,10 @@ class ScheduledBackups:
     async def run(self) -> None:
         """Save each backup when it is due and this server leads, until cancelled."""
         due: float | None = None
-        now = asyncio.get_running_loop().time
+        now, sealed = asyncio.get_running_loop().time, self._seals()
         while True:
+            if sealed != self._seals():  # A reload has brought or taken the key, and its owner looks for the effect.
+                due, sealed = None, self._seals()
             if not self._leads():
                 due, self._last, self._fault, self._problems = None, None, "", ()
             elif due is None or now() >= due:
@@ -106,7 +112,7 @@ class ScheduledBackups:
         """
         stay = (await self._deposit(await self._make())).get("stay")
         self._last = time.time()
-        self._saved()
+        await self._saved()
         _log.info("backup_saved", to=self._to)
         self._fault = f"older ones can't be removed: {stay}" if stay else ""
         if stay:
@@ -132,6 +138,9 @@ class ScheduledBackups:
         owner = self._owner()
         command = [sys.executable, "-P", "-m", "volstore.backup.deposit", self._to]
         command += [f"--cluster={owner.cluster_id}", f"--origin={owner.origin}", f"--index={owner.reached}"]
+        # The backup's own header decides, because a reload may have brought a key since the backup was made.
+        if not (peek(content[:HEAD_BYTES]).key if content else self._seals()):
+            command.append("--unencrypted")
         if content:
             name, size = new_name(datetime.now(UTC)), len(content)
             command += [f"--name={name}", f"--size={size}", f"--keep={self._keep}"]

@@ -230,7 +230,6 @@ function backupFigure({ Nodes: servers }) {
   return figure(
     'Registry backup',
     last ? ago(last * 1e9) : 'None',
-    last ? '' : 'since the servers started; ',
     schedule ? `one every ${duration(schedule.every)}` : 'no schedule',
   )
 }

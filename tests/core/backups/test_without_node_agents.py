@@ -1,0 +1,74 @@
+"""A restore in a registry whose nodes, allocations and claims come from a scheduler."""
+
+import pytest
+
+from tests.core.backups.helpers import backup_of, restore, stage
+from tests.core.machine import Machine, allocation, claim_volume, volume
+from volstore.core.backups import pause
+from volstore.core.backups.commands import RestoreBackup
+from volstore.core.claims.allocation_commands import PutAllocations
+from volstore.core.claims.rows import WRITE
+from volstore.core.nodes.commands import DeleteNode
+from volstore.core.volumes.commands import DeregisterVolume
+
+
+def registry(*volumes, **more):
+    machine = Machine(**more)
+    for id in ("n1", "n2"):
+        machine.report(id)
+    for id in volumes:
+        machine.register(volume(id, access_mode="single-node-writer"))
+    return machine
+
+
+def writes(machine, volume_id, node_id):
+    """Whether a new allocation on the node gets a claim to write."""
+    id = f"{volume_id}-on-{node_id}"
+    machine.done(PutAllocations((allocation(id, node_id=node_id, job_id=id),)))
+    return machine.do(claim_volume("default", volume_id, id, WRITE)).status == 200
+
+
+@pytest.mark.parametrize(("level", "second_writer"), [(15, False), (14, True)])
+def test_a_claim_that_is_newer_than_the_backup_stays(level, second_writer):
+    machine = registry("db", level=level)
+    backup = backup_of(machine)
+    assert writes(machine, "db", "n1")
+    restore(machine, backup)
+    assert writes(machine, "db", "n2") == second_writer
+
+
+def test_a_newer_volume_stays_only_if_it_is_claimed():
+    machine = registry()
+    backup = backup_of(machine)
+    machine.register(volume("used"))
+    machine.register(volume("idle"))
+    assert writes(machine, "used", "n1")
+    restore(machine, backup)
+    assert [row.id for row in machine.state.oldest_volumes()] == ["used"]
+
+
+def test_a_removed_node_and_its_claims_do_not_come_back():
+    machine = registry("db")
+    assert writes(machine, "db", "n1")
+    backup = backup_of(machine)
+    machine.done(
+        PutAllocations((allocation("db-on-n1", job_id="db-on-n1", client_status="complete", desired_status="stop"),))
+    )
+    machine.done(DeregisterVolume("default", "db", force=True))
+    machine.done(DeleteNode("n1"))
+    restore(machine, backup)
+    assert (machine.state.node("n1"), machine.state.volume("default", "db").in_use) == (None, False)
+    assert (pause.reason(machine.state), pause.only_reads(machine.state)) == (pause.RESTORED, False)
+
+
+@pytest.mark.parametrize("registered", [(), ("db",)])
+def test_another_clusters_backup_adds_its_claims_to_the_present_ones(registered):
+    lost, new = registry("db", "logs"), registry("logs", *registered)
+    assert writes(lost, "db", "n1")
+    assert writes(new, "logs", "n1")
+    stage(new, backup_of(lost))
+    new.done(RestoreBackup("r", foreign=True, hosts_checked=True))
+    assert (writes(new, "db", "n2"), writes(new, "logs", "n2")) == (False, False)
+    assert new.restored().fsm.digest() == new.fsm.digest()
+    restore(new, backup_of(new))
+    assert pause.only_reads(new.restored().state)
