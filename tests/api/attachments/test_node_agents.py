@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from tests.api.acl.helpers import Behind
 from tests.api.attachments.helpers import OTHER_SECRET, fleet, put, work
@@ -12,7 +13,7 @@ from tests.core.machine import put_managed_node
 from tests.http.conftest import Api
 from tests.http.guarded import DENIED, MANAGEMENT, NODE_SECRET, client, waiting, with_token
 from tests.process.agents import until
-from volstore.core.nodes.rows import Node
+from volstore.core.nodes.rows import Node, reported
 
 __all__ = ["fleet"]
 
@@ -242,3 +243,12 @@ async def test_work_that_was_woken_asks_the_leader_again_as_its_leases_count_fro
     await until(lambda: fleet.registry.new_rounds == rounds + 1, 20)
     fleet.registry.watch.close()
     await task
+
+
+async def test_the_work_of_a_node_with_an_old_agent_can_be_read_but_not_polled(fleet: Api) -> None:
+    old = replace(reported(fleet.registry.state.node("n1")), attributes={"volstore.version": "0.6.0"})
+    fleet.registry.apply(put_managed_node(old))
+    found = await work(fleet)
+    assert len(found["Attachments"]) == 1
+    status, _, text = await fleet.get(f"/v1/node/n1/work?index={found['Index']}&wait=1ms", **with_token(NODE_SECRET))
+    assert (status, "this node agent is volstore 0.6.0" in text) == (403, True)

@@ -52,13 +52,15 @@ from volstore.protocol.versions import too_old_agent
 
 class ReadWork(Struct, frozen=True):
     """The query for a node agent's work. `now` is the event loop's clock in seconds, and `log_now` is log time as this
-    server measures it. `audited` is told the names of the volumes whose secrets are in the answer."""
+    server measures it. `audited` is told the names of the volumes whose secrets are in the answer.
+    `is_poll` says that the query waits for a change, as every query of a running node agent does after its first."""
 
     node_id: str
     asked_at: float
     now: Callable[[], float]
     log_now: Callable[[], int]
     audited: http.AuditedRequest = http.NOT_AUDITED
+    is_poll: bool = False
 
     def topic(self, state: State) -> tuple[http.Topic, str]:
         return work_of(self.node_id), ""
@@ -75,9 +77,14 @@ class ReadWork(Struct, frozen=True):
             raise http.NotFound(
                 f"node {http.printable(self.node_id)} is none that manages its volumes: report it so first"
             )
-        # The status 403 makes a node agent register again, which corrects an outdated version in its row. Heartbeats
-        # are still taken, because a host must not be switched off for its version.
-        if (node := state.node(host.id)) is not None and (why := too_old_agent(reported(node).attributes)):
+        # An old node agent that starts can't register, and so asks for no work. This turns away an old node agent that
+        # has kept running. The status 403 makes it register again, which corrects an outdated version in its row.
+        # Heartbeats are still taken, because a host must not be switched off for its version.
+        if (
+            self.is_poll
+            and (node := state.node(host.id)) is not None
+            and (why := too_old_agent(reported(node).attributes))
+        ):
             raise ApiError(403, why)
         attached = state.attachments.on_node(host.id)
         operations = [
@@ -382,7 +389,8 @@ _REPORT, _OUTCOME, _FENCE = http.Body(reports.HostReport), http.Body(reports.Out
 
 def _work(call: http.Call) -> http.Query:
     now = asyncio.get_running_loop().time
-    return ReadWork(call.path_id(_MISSING), now(), now, call.service.registry.log_now, call.audited)
+    log_now, is_poll = call.service.registry.log_now, call.query.index > 0
+    return ReadWork(call.path_id(_MISSING), now(), now, log_now, call.audited, is_poll)
 
 
 def _host(call: http.Call) -> http.Query:
