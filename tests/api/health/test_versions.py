@@ -40,6 +40,18 @@ def test_servers_node_agents_and_own_plugins_are_named_by_host():
     assert texts(machine) == []
 
 
+def test_the_cure_of_an_unsupported_node_agent_also_stops_a_server_that_was_left_behind():
+    machine = held(standby=False)
+    runs(machine, "a", "0.6.0", "0.6.0")
+    runs(machine, "b", "0.6.0", "0.6.0")
+    runs(machine, "c", "0.10.0", "0.10.0")
+    of_a, of_b = texts(machine, server="")
+    assert "`systemctl stop volstore volstore-node`" in of_a
+    assert "`systemctl start volstore volstore-node`" in of_a
+    assert "`systemctl stop volstore-node`" in of_b
+    assert "`systemctl stop volstore-node`" in texts(machine)[0]
+
+
 def test_a_run_is_named_by_its_version_or_by_the_lack_of_one():
     machine = held()
     assert texts(machine) == []
