@@ -3,7 +3,8 @@
 import pytest
 
 from tests.core.machine import volume
-from tests.core.standbys import KEY, finds, health, join, leave, states, takes, tell, with_inventories
+from tests.core.standbys import KEY, finds, health, join, leave, running, states, takes, tell, with_inventories
+from tests.core.wording import shown
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import WRITE
@@ -15,10 +16,12 @@ from volstore.core.safety import why_no_failover
 from volstore.core.standbys import automatic
 from volstore.core.standbys.commands import LeaveQueue, MoveVolume
 from volstore.core.standbys.inventories import ReportFindings, ReportInventory
+from volstore.core.standbys.owner import SetServiceState
 from volstore.core.standbys.rows import Findings, Inventory, Standing
 from volstore.core.standbys.standing import ReportStanding
 from volstore.core.volumes.rows import Topology
 from volstore.protocol import service_events as events
+from volstore.protocol.service_states import MAINTENANCE
 
 
 def runs(machine, node, version):
@@ -304,3 +307,12 @@ def test_a_service_that_works_again_after_a_crash_may_move_to_a_version_that_may
     machine.done(MoveVolume(*KEY, "b"))
     leave(machine, "a")
     assert states(machine) == "b:called a:waiting"
+
+
+def test_a_run_that_has_just_joined_is_not_taken_for_an_old_release():
+    refusal = shown(running(queued="ab"), SetServiceState(*KEY, MAINTENANCE))
+    assert refusal.endswith("hasn't said that it obeys a maintenance: repeat this in a moment")
+    machine = running(queued="ab")
+    finds(machine, "a", images={"app": "1"}, used={"app": "1"})
+    runs(machine, "a", "2")
+    assert "whether it has the holder's updated images. To go back" in health(machine)["standby-differs"]

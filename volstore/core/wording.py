@@ -20,7 +20,6 @@ from volstore.core.nodes.rows import Node
 from volstore.core.rules import id_refusal
 from volstore.core.standbys.states import service_command
 from volstore.core.state import State
-from volstore.core.store import levels
 from volstore.core.volumes.rows import Topology
 from volstore.protocol import phrases
 from volstore.protocol.volume_users import SERVICE, UNKNOWN, User, listed, users_in_words, users_of
@@ -59,6 +58,13 @@ _HEARD_LATELY = (
     "a fence says that the host is off. If it has only just gone off, repeat this once volstore node status shows it "
     "as down. Otherwise drain it, or repeat with force"
 )
+_ABOUT_OLD_RELEASES = {
+    ", or upgrade that node from 0.4.0": "",
+    ", as a unit of 0.4.0 never does": "",
+    ", which 0.4.0 doesn't: upgrade volstore there, and restart the node agent and the service's unit": (
+        ": repeat this in a moment"
+    ),
+}
 _NO_MODES = "validation: missing access mode, missing attachment mode"
 
 
@@ -78,6 +84,13 @@ def with_cure(text: str) -> str:
         f"{text}; no node has reported it (volstore plugin status lists the known plugins). To register its volumes "
         f"without any node, first run: {command_line('plugin register', found[1])}"
     )
+
+
+def without_old_releases(text: str) -> str:
+    """Take out of a stored text its advice about releases that can't run beside this version."""
+    for stored, shown in _ABOUT_OLD_RELEASES.items():
+        text = text.replace(stored, shown)
+    return text
 
 
 def not_found(state: State, text: str, namespace: str) -> str:
@@ -172,7 +185,7 @@ def for_people(state: State, text: str, namespace: str = "") -> str:
     text = _FOR_ALLOCATIONS.sub(partial(users_for, "for "), text)
     text = _OWN_ALLOCATION.sub(partial(users_for, ""), text)
     text = _FREEING.sub(lambda found: f"{found[1].replace(' -n', ' --n')} -- {found[2]}", text)
-    text = text.replace(_HEARD, _HEARD_LATELY)
+    text = without_old_releases(text).replace(_HEARD, _HEARD_LATELY)
     text = _FENCE.sub(fence, text)
     text = _ENDING.sub(
         lambda found: command_line(found[1].replace("-off", "--off"), node_argument(state, found[2])), text
@@ -219,7 +232,7 @@ def _how_to_free(state: State, allocation: Allocation, users: list[User], *, unm
         return phrases.BEING_UNMOUNTED
     if allocation.desired_status == "stop":
         return phrases.ABOUT_TO_BE_RELEASED
-    if any(user.kind == SERVICE for user in users) and state.has(levels.INVENTORIES):
+    if any(user.kind == SERVICE for user in users):
         # Stopping the unit on that host would only hand the volume to a standby.
         for claim in (claim for row in state.attachments.on_node(allocation.node_id) for claim in row.claims):
             if claim.allocation_id == allocation.id and state.standbys.has_queue(

@@ -54,8 +54,6 @@ def examine(status: Mapping[str, Any] | str, control_socket: Path) -> Iterator[F
     installed = [name for name in ("docker", "podman") if shutil.which(name)]
     if isinstance(status, str):
         yield Finding(PROBLEM, "node agent", status, "systemctl status volstore-node says why it doesn't run")
-    elif "BaseDir" not in status:
-        yield Finding(PROBLEM, "node agent", "it is older than this command", "systemctl restart volstore-node")
     else:
         yield from _or_ok(agent(status), "node agent", "it is registered, and its plugins are healthy")
         yield from _or_ok(_propagation(status), "propagation", f"mounts below {status['BaseDir']} propagate")

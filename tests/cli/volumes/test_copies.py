@@ -222,7 +222,9 @@ async def test_a_comparison_is_asked_for_and_status_shows_its_result(serve, cli)
         return next(line for line in lines(await cli("volume", "status", "v")) if line.startswith("Last Compared"))
 
     machine = serve(replicated())
-    assert "hasn't checked its copy yet" in (await cli("volume", "copy", "compare", "v")).stderr
+    refused = await cli("volume", "copy", "compare", "v")
+    assert "hasn't checked its copy yet: wait a moment" in refused.stderr
+    assert "upgrade" not in refused.stderr
     report()
     assert (await cli("volume", "copy", "compare", "v")).code == 0
     assert (await status()).endswith("never; a comparison is running")

@@ -33,7 +33,7 @@ from volstore.core.standbys.services import KEEPS_FAILING, recent_failures
 from volstore.core.standbys.states import desired_state, service_command
 from volstore.core.state import State
 from volstore.core.volumes.rows import Key, Volume
-from volstore.core.wording import node_name, power_off_advice
+from volstore.core.wording import node_name, power_off_advice, without_old_releases
 from volstore.protocol.service_states import MAINTENANCE, RUNNING
 from volstore.protocol.volume_users import listed
 from volstore.protocol.work import EMPTY
@@ -276,7 +276,7 @@ def _of_standbys(state: State, key: Key, holder: Standby, rows: list[Standby], *
         if obstacle and obstacle == queue.own_obstacle(state, row):
             yield Problem(STANDBY_UNFIT, f"{name} can't move to node {host}: {obstacle}", row.node_id, "", *key)
         elif not obstacle and (why := inventories.difference(state, row) or queue.why_held_back(state, row)):
-            text = f"the standby on node {host} isn't ready for {name}: {why}"
+            text = f"the standby on node {host} isn't ready for {name}: {without_old_releases(why)}"
             if queue.why_held_back(state, row):
                 text += (
                     ". To go back to the earlier version instead, name it on each host, and run "

@@ -18,7 +18,6 @@ from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare
 from volstore.core.schedules.rows import OFF
 from volstore.core.schedules.running import NEWEST_KEPT
 from volstore.core.state import State
-from volstore.core.store import levels
 from volstore.core.usage import storages
 from volstore.core.usage.storage_board import FULL, GROUP_METADATA, INODES, NEARLY_FULL, POOL_METADATA, SPACE, Limit
 from volstore.core.volume_backups import catalogue
@@ -128,7 +127,7 @@ def _disk_gone(state: State, volume: Volume, storage: storages.Storage) -> Probl
     )
     kept = state.kept.named(volume.namespace, volume.id)
     former = [row.volume for row in kept if row.in_bin and row.volume.create_index == volume.create_index]
-    if former and state.has(levels.REVERTS_FROM_THE_BIN):
+    if former:
         undo = advice("volume revert", volume, **{"from-bin": former[-1].external_id})
         text += f". But if the data was there before the last revert, undo that revert with `{undo}`"
     return Problem(DISK_GONE, text, storage.node_id, storage.plugin_id, volume.namespace, volume.id)
