@@ -16,10 +16,12 @@ OFTEN = ("--snapshot-threshold", "64", "--snapshot-trailing-entries", "16")
 
 
 @asynccontextmanager
-async def cluster(folder: Path, tree: Path, count: int) -> AsyncIterator[tuple[list[Agent], aiohttp.ClientSession]]:
+async def cluster(
+    folder: Path, tree: Path, count: int, flags: tuple[str, ...] = OFTEN
+) -> AsyncIterator[tuple[list[Agent], aiohttp.ClientSession]]:
     """Running nodes of one build, with a leader. Nodes appended to the list end with them."""
     timeout = aiohttp.ClientTimeout(total=20)
-    with agents(folder, count, *OFTEN) as nodes:
+    with agents(folder, count, *flags) as nodes:
         async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0), timeout=timeout) as session:
             for node in nodes:
                 node.tree = tree

@@ -99,6 +99,22 @@ async def test_a_server_that_was_left_behind_is_turned_away_until_it_is_upgraded
         assert not await is_in_health()
 
 
+async def test_a_server_that_replays_the_old_releases_log_outlasts_a_server_that_was_left_behind(tmp_path):
+    async with cluster(tmp_path, release(TOO_OLD[-1]), 3, flags=()) as (servers, session):
+        first, second, late = servers
+        for number in range(60):  # The replay must take more steps than a handshake.
+            body = {"Volumes": [volume(f"v{number}-{one}", Context={"a": "x" * 3000}) for one in range(90)]}
+            async with session.put(f"{first.url}/v1/volume/csi/v{number}-0", json=body) as answer:
+                assert answer.status == 200, await answer.text()
+        assert await asyncio.to_thread(late.stop) == 0
+        await stop_all_and_start(session, [first, second], this_build())
+        await register(session, first, "upgraded")
+        late.start()
+        await until(lambda: "stop 's3', upgrade it" in late.output(), what="the refusal")
+        await stop_all_and_start(session, [first, second], this_build())
+        await register(session, first, "restarted")
+
+
 @needs_root
 @pytest.mark.timeout(900)
 async def test_an_old_node_agent_is_turned_away_and_its_mount_outlasts_the_cure(tmp_path):
