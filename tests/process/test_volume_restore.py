@@ -79,12 +79,13 @@ async def test_one_volume_comes_back_whole_and_nothing_else_changes(tmp_path: Pa
             for id in before:
                 await api.done("DELETE", f"volume/csi/{id}")
             assert "* volume default/lost" in await cli(
-                "operator", "snapshot", "restore", address, str(tmp_path / "b.snap")
+                "operator", "snapshot", "restore", "--yes", address, str(tmp_path / "b.snap")
             )
             assert "deregistered" in await cli("volume", "history", address, "db")
             await api.done("PUT", "volume/csi/lost/restore")
 
             await api.done("DELETE", "volume/csi/db")
+            await api.done("PUT", "volume/csi/db/forget")
             await cli("operator", "compact", "-forget-past", address)
             status, text = await api.ask("PUT", "volume/csi/db/restore")
             assert status == 410, text

@@ -74,9 +74,11 @@ export function submit() {
     return /** @type {HTMLElement} */ (document.querySelector('[aria-invalid]')).focus()
   }
   const maps = Object.fromEntries(edited().map((name) => [name, entries(lines[name])]))
-  const volumes = many.length ? many : [{ ...draft, ...maps }]
-  // Only a file can ask for that, with an empty block of secrets.
-  const removes = Boolean(writing.source.trim()) && volumes.some(({ Secrets }) => Secrets && !Object.keys(Secrets).length)
+  // This is a function, because the draft takes over what somebody else changes before the user confirms again.
+  const volumes = () => (many.length ? many : [{ ...draft, ...maps }])
+  // Only a file can remove secrets, with an empty block.
+  const isFile = Boolean(writing.source.trim())
+  const removes = isFile && volumes().some(({ Secrets }) => Secrets && !Object.keys(Secrets).length)
   const verb = there ? 'Change' : 'Register'
   confirm({
     title: `${verb} ${many.length ? counted(many.length, 'volume') : draft.ID}?`,
@@ -95,10 +97,10 @@ export function submit() {
         ask('volumes', {
           method: 'PUT',
           query: { namespace: draft.Namespace, keep_secrets: !removes, cas },
-          body: { Volumes: volumes },
+          body: { Volumes: volumes() },
         })
       // A file isn't based on a read, so there is no index to compare.
-      await (writing.source.trim() ? send() : sendIfUnchanged(send))
+      await (isFile ? send() : sendIfUnchanged(send))
       writing.of = ''
       location.hash = many.length
         ? to(['volumes'], { sort: 'changed', order: 'down' })
