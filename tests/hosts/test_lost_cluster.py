@@ -29,7 +29,7 @@ def test_a_node_becomes_the_server_of_a_new_cluster_and_all_mounts_stay(lab):
 
     assert "delete /etc/volstore/ca.pem, and repeat" in a.run("volstore setup server").stdout
     typed(a, "rm /etc/volstore/ca.pem; volstore setup server")
-    typed(a, "volstore operator backup restore --hosts-checked /srv/shared/last.snap")
+    typed(a, "volstore operator backup restore --yes --hosts-checked /srv/shared/last.snap")
     until(lambda: succeeds(a, "volstore node fence --yes lost"), "the lost node is down, and can be fenced", 120)
     token = typed(a, "volstore setup token create --role node 2>/dev/null").strip()
     typed(a, f"volstore setup node --join {token}")

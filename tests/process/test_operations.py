@@ -29,6 +29,9 @@ from tests.process.agents import (
 from tests.process.clusters import calm, cluster, joining, loaded, members, more, quiet, registered
 from volstore.backup.archive import unpack
 from volstore.core.attachments.rows import Loss
+from volstore.core.backups.pause import RESTORED
+from volstore.core.backups.rows import Ancestor, CopysPause
+from volstore.core.failover.rows import FailoverPause
 from volstore.core.store.logtime import ORIGIN, Timer
 from volstore.core.store.snapshot import SnapshotReader
 from volstore.server import offline
@@ -169,9 +172,16 @@ async def test_a_backup_under_load_is_restored_elsewhere_byte_for_byte(tmp_path:
         assert all(wait.result() >= restored_at for wait in waits)
         assert before <= await registered(session, others[0])
         for node in others:
-            *restored, note = rows(await backup(session, node))
+            restored = rows(await backup(session, node))
             restored.remove(msgspec.msgpack.encode(Loss(restored_at, recovered=False)))  # hosts are yet to be checked
             restored.remove(msgspec.msgpack.encode(Timer(kind=ORIGIN, at=0, wall=origin)))  # it stays the same cluster
+            for row in (
+                CopysPause(restored_at, RESTORED, is_copy=True),
+                FailoverPause(paused=True, reason=RESTORED, index=restored_at),
+                Ancestor(unpack(saved)[0].origin, 0, unpack(saved)[0].index),
+            ):
+                restored.remove(msgspec.msgpack.encode(row))
+            note = restored.pop()
             assert restored == rows(saved)
             assert b"restores" in note  # the history's own word of it
         await digests_agree(session, others)  # The leader may note just now that it leads.
