@@ -17,8 +17,10 @@ from volstore.core.state import State
 
 
 @asynccontextmanager
-async def cluster(folder: Path, *flags: str) -> AsyncIterator[tuple[list[Agent], aiohttp.ClientSession]]:
-    """Three nodes that run, one of which leads, and a plugin to register volumes with."""
+async def cluster(
+    folder: Path, *flags: str, empty: bool = False
+) -> AsyncIterator[tuple[list[Agent], aiohttp.ClientSession]]:
+    """Three nodes that run, one of which leads. Unless `empty`, they have a plugin to register volumes with."""
     connector = aiohttp.TCPConnector(limit=0)
     timeout = aiohttp.ClientTimeout(total=20)
     with agents(folder, 3, *flags) as nodes:
@@ -27,7 +29,8 @@ async def cluster(folder: Path, *flags: str) -> AsyncIterator[tuple[list[Agent],
                 node.start()
             await formed(session, nodes)
             await measured(session, nodes[0])
-            await add_plugin(session, nodes[0].url)
+            if not empty:
+                await add_plugin(session, nodes[0].url)
             yield nodes, session
 
 

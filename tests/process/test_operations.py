@@ -157,7 +157,7 @@ async def test_a_backup_under_load_is_restored_elsewhere_byte_for_byte(tmp_path:
     async with cluster(tmp_path / "a") as (nodes, session), loaded(session, nodes) as load:
         before = set(load.acknowledged)
         saved = await backup(session, nodes[1])
-    async with cluster(tmp_path / "b") as (others, session):
+    async with cluster(tmp_path / "b", empty=True) as (others, session):
         origin = await until(partial(_origin, session, others[0]), what="the cluster's beginning")
         # Waiters on all nodes wake, and see indexes that only increase.
         index = await _index(session, others[0])
