@@ -137,7 +137,8 @@ def _is_on(switch: Path) -> bool:
 def agent(status: Mapping[str, Any]) -> Iterator[Finding]:
     if not status["Registered"]:
         text = f"it isn't registered: {status['Problem'] or 'no server has answered yet'}"
-        yield Finding(PROBLEM, "node agent", text, f"check that this host reaches {', '.join(status['Servers'])}")
+        cure = f"if no server answers, check that this host reaches {', '.join(status['Servers'])}"
+        yield Finding(PROBLEM, "node agent", text, cure)
     if not status["Plugins"]:
         yield Finding(WARNING, "node agent", "it has no CSI plugin", "name one under plugins in its settings")
     for plugin in status["Plugins"]:

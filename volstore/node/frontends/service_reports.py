@@ -74,6 +74,7 @@ class ServiceReports:
     async def send_inventory(self, key: Key, run_id: str, inventory: Inventory) -> None:
         """Try once to report what a run has found on this host. Raises RegistryUnavailable."""
         body = {"Namespace": key[0], "VolumeID": key[1], "RunID": run_id, **msgspec.to_builtins(inventory)}
+        body = {name: part for name, part in body.items() if part is not None}  # A null would read as an empty part.
         try:
             await self._registry.done("PUT", f"{self._node}/inventory", body)
         except Refused as error:
