@@ -377,10 +377,10 @@ async def test_tokens_end_at_their_dates_although_log_time_has_stood_still(api: 
     for ended in (short, session):
         assert await status("GET", "tokens", ended["SecretID"]) == 403
         assert await status("PUT", "token", ended["SecretID"], json={"Type": "management"}) == 403
-        assert await status("GET", f"token/{ended['AccessorID']}", MANAGEMENT) == 404
     assert (await exchanged(offers[0]))[0] == 403
 
     monkeypatch.setattr(time, "time_ns", lambda: now + 601 * 10**9)
     assert (await exchanged(offers[1]))[0] == 403
+    # The token stays listed until log time ends it too, so that its owner can delete it if a clock is wrong.
     listed = {one["AccessorID"] for one in (await api.get("/v1/acl/tokens", **with_token(long["SecretID"])))[2]}
-    assert (long["AccessorID"] in listed, short["AccessorID"] in listed) == (True, False)
+    assert {long["AccessorID"], short["AccessorID"]} <= listed

@@ -72,11 +72,11 @@ def _list_tokens(call: http.Call) -> http.Query:
     prefix, want = query.text("prefix"), wanted(query, TOKENS.schema)
 
     def reply(state: State) -> Awaitable[http.Reply]:
-        access = state.access
+        access, now = state.access, call.caller.now(state)
 
         def is_listed(token: AclToken) -> bool:
             fits = token.accessor_id.startswith(prefix) and (token.global_ or not only_global)
-            return fits and not call.caller.sees_as_expired(state, token)
+            return fits and not access.expired(token, now)
 
         order = TOKENS.list_order if prefix or only_global else _AS_MADE
         return answer(access.tokens, want, order, partial(token_view, access), TOKENS.schema, only=is_listed)
@@ -89,10 +89,7 @@ def _token_query(caller: http.HttpCaller, secrets: TokenSecrets | None, accessor
     of its secret, for callers that may read the token."""
 
     def find(state: State) -> AclToken | None:
-        if accessor_id is None:
-            return caller.rights(state).token
-        token = state.access.token(accessor_id)
-        return None if token is None or caller.sees_as_expired(state, token) else token
+        return caller.rights(state).token if accessor_id is None else state.access.token(accessor_id, caller.now(state))
 
     def moved(state: State, index: int) -> bool:
         id = accessor_id if (token := find(state)) is None else token.accessor_id

@@ -164,11 +164,11 @@ class HttpCaller:
         """The accessor ID of the caller's token, once that was looked up. It is "" for nodes and anonymous callers."""
         return self._accessor_id
 
-    def _now(self, state: State) -> int:
+    def now(self, state: State) -> int:
         return max(self._clock(), state.log_time)
 
     def sees_as_expired(self, state: State, token: AclToken) -> bool:
-        return state.access.expired(token, self._now(state)) or has_passed(end_of(state.access, token))
+        return state.access.expired(token, self.now(state)) or has_passed(end_of(state.access, token))
 
     def _find(self, state: State) -> _Found | None:
         """Find the caller's token, unless it is unknown or has expired.
@@ -178,7 +178,7 @@ class HttpCaller:
         if self._found_at != state.index and self._secret_hash:
             self._found, self._found_at = self._tokens.find(state, self._secret_hash), state.index
         found = self._found
-        if found is None or (found.expiry > 0 and (found.expiry <= self._now(state) or has_passed(found.end))):
+        if found is None or (found.expiry > 0 and (found.expiry <= self.now(state) or has_passed(found.end))):
             return None
         self._accessor_id = found.token.accessor_id
         return found
