@@ -8,6 +8,8 @@ from volstore.core.backups import pause
 from volstore.core.backups.commands import RestoreBackup
 from volstore.core.claims.allocation_commands import PutAllocations
 from volstore.core.claims.rows import WRITE
+from volstore.core.kept import making_room
+from volstore.core.kept.commands import RestoreVolume
 from volstore.core.nodes.commands import DeleteNode
 from volstore.core.volumes.commands import DeregisterVolume
 
@@ -72,3 +74,27 @@ def test_another_clusters_backup_adds_its_claims_to_the_present_ones(registered)
     assert new.restored().fsm.digest() == new.fsm.digest()
     restore(new, backup_of(new))
     assert pause.only_reads(new.restored().state)
+
+
+def test_a_volume_that_a_restore_removes_is_in_the_bin_with_its_secrets():
+    machine = registry("db")
+    backup = backup_of(machine)
+    machine.register(volume("newer", secrets={"key": "k"}))
+    restore(machine, backup)
+    machine.done(RestoreVolume("default", "newer"))
+    assert machine.volume("newer").secrets == {"key": "k"}
+
+
+def test_a_volume_that_the_bin_has_forgotten_comes_back_with_the_backup(monkeypatch):
+    monkeypatch.setattr(making_room, "NEWEST", 2)
+    monkeypatch.setattr(making_room, "AT_ONCE", 2)
+    ids = ["a", "b", "c", "d"]
+    machine = registry(*ids)
+    machine.done(DeregisterVolume("default", "a"))
+    machine.done(RestoreVolume("default", "a"))
+    backup = backup_of(machine)
+    for id in ids:
+        machine.done(DeregisterVolume("default", id))
+    assert not machine.state.kept.named("default", "a")
+    restore(machine, backup)
+    assert sorted(row.id for row in machine.state.oldest_volumes()) == ids

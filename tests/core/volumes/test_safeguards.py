@@ -12,7 +12,7 @@ from volstore.core.failover.commands import SetFailover
 from volstore.core.kept import making_room
 from volstore.core.kept.commands import ForgetKept, RestoreVolume
 from volstore.core.lifecycle.commands import RegisterAndExpand
-from volstore.core.namespaces.commands import PutNamespace
+from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.schedules.commands import SetSchedule
 from volstore.core.schedules.rows import OFF
 from volstore.core.store.levels import FLOOR, LEVEL
@@ -85,6 +85,9 @@ MOVED = {"context": {"server": "elsewhere"}}
         (SECRET, {"mount_options": MountOptions("", ("addr=elsewhere",))}, 403),
         (PASSWORD, MOVED, 403),
         (PASSWORD, MOVED | {"mount_options": MountOptions("cifs", (REDACTED,))}, 403),
+        (SECRET | {"parameters": {"source": "here"}}, {"parameters": {"source": "elsewhere"}}, 403),
+        (PASSWORD, {"parameters": {"source": "elsewhere"}}, 403),
+        (SECRET | {"parameters": {"source": "here"}}, {"parameters": {"source": "here"}}, 200),
         (SECRET, {}, 200),
         (SECRET, MOVED | {"secrets": {"key": "own"}}, 200),
         (PASSWORD, MOVED | {"mount_options": MountOptions()}, 200),
@@ -138,3 +141,22 @@ def test_short_lived_volumes_pile_up_in_the_bin_only_if_a_node_agent_could_mount
     kept = [row.volume.id for row in machine.state.kept.in_namespace("default")]
     assert kept == ["v", *(f"ci-{number}" for number in range(0 if has_agent else 30, 39))]
     assert len(machine.state.lifecycle.disks.rows) == len(kept)
+
+
+@pytest.mark.parametrize("is_remade", [False, True])
+@pytest.mark.parametrize("is_deregistered", [False, True])
+def test_the_disk_of_a_deleted_namespace_is_guarded_by_the_namespace_that_has_it_now(is_remade, is_deregistered):
+    machine, former = site(), volume("former", namespace="gone", external_id="left")
+    machine.done(PutNamespace("gone"))
+    machine.done(RegisterVolumes((former,)))
+    machine.done(DeregisterVolume("gone", "former"))
+    machine.done(DeleteNamespace("gone"))
+    assert status_with(machine, RegisterVolumes((volume("heir", external_id="left"),)), default=WRITES) == 200
+    if is_deregistered:
+        machine.done(DeregisterVolume("default", "heir"))
+    if is_remade:
+        machine.done(PutNamespace("gone"))
+        assert status_with(machine, RegisterVolumes((former,)), gone=MOUNTS) == 403
+    third = RegisterVolumes((replace(ALIAS, external_id="left"),))
+    assert status_with(machine, third, other=MOUNTS) == 403
+    assert status_with(machine, third, other=WRITES, default=WRITES) == 200

@@ -18,8 +18,7 @@ from volstore.api.common.resource import Watched, immediate
 from volstore.api.common.schemas import NAME
 from volstore.api.common.views import View
 from volstore.common.text import without_node_ids
-from volstore.core.kept.keeping import in_remade_namespace
-from volstore.core.lifecycle.disks.lives import volume_on
+from volstore.core.lifecycle.disks.lives import in_remade_namespace, volume_on
 from volstore.core.replicas import access, checks, cures, replacing
 from volstore.core.replicas.commands import ReplaceCopy, UseCopy
 from volstore.core.replicas.condition import CATCHING_UP, CURRENT, Condition, conditions

@@ -32,10 +32,10 @@ from volstore.core.attachments.unreachable import has_no_host
 from volstore.core.facts.values import protects
 from volstore.core.kept import bin, snapshot_sources
 from volstore.core.kept import commands as kept_commands
-from volstore.core.kept.keeping import in_remade_namespace
 from volstore.core.kept.rows import KEPT_VOLUME, DamagedVolume, KeptVolume
 from volstore.core.lifecycle.actions import deleting
 from volstore.core.lifecycle.disks import lives
+from volstore.core.lifecycle.disks.lives import in_remade_namespace
 from volstore.core.lifecycle.rows import VolumeSnapshot
 from volstore.core.rules import operations_in, quoted
 from volstore.core.state import State

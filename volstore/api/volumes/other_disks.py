@@ -16,10 +16,10 @@ from volstore.common.text import bytes_text
 from volstore.core.classes.use import class_of
 from volstore.core.facts.values import advice
 from volstore.core.kept.commands import RestoreVolume, fitting
-from volstore.core.kept.keeping import in_remade_namespace
 from volstore.core.kept.rows import KeptVolume
 from volstore.core.kept.taken_names import kept_under
 from volstore.core.lifecycle.disks import disk_rights, lives
+from volstore.core.lifecycle.disks.lives import in_remade_namespace
 from volstore.core.rules import quoted
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.rows import Volume

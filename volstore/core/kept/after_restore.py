@@ -199,8 +199,21 @@ def deleted_disks(state: State, backup: State, *, knows_all: bool) -> set[DiskKe
     if knows_all:
         disks = backup.lifecycle.disks.rows
         changed = (key for key, disk in disks.items() if _row_is_gone(disk, state.lifecycle.disks.get(key)))
-        deleted.update(key for key in changed if not _has_moved(state, backup, key))
+        deleted.update(
+            key for key in changed if not (_has_moved(state, backup, key) or _is_forgotten(state, disks[key]))
+        )
     return deleted
+
+
+def _is_forgotten(state: State, of_backup: Disk) -> bool:
+    """Whether the row of a disk is missing because the bin had too many entries (making_room.py), which says nothing
+    about the disk itself."""
+    return (
+        state.has(levels.EVERY_VOLUME_IS_KEPT)
+        and not of_backup.csi_name
+        and (of_backup.plugin_id, of_backup.external_id) not in state.lifecycle.disks.rows
+        and not keeping.has_node_agent(state, of_backup.plugin_id)
+    )
 
 
 def _has_moved(state: State, backup: State, key: DiskKey) -> bool:

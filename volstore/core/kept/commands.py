@@ -113,7 +113,7 @@ def _may_change(state: State, rights: Rights, command: AboutKept) -> bool:
     if isinstance(row, Refusal):
         return may_write(rights, command.namespace)
     namespaces = {row.namespace, *lives.having_a_say(state, *row.disk)}
-    return not keeping.in_remade_namespace(state, row) and all(may_write(rights, name) for name in namespaces)
+    return not lives.in_remade_namespace(state, row) and all(may_write(rights, name) for name in namespaces)
 
 
 def _may_restore(state: State, rights: Rights, command: RestoreVolume) -> bool:

@@ -25,14 +25,16 @@ from volstore.protocol.volume_facts import PROTECTED
 
 
 def manages_disks(state: State) -> bool:
-    """Whether the cluster has ever had node agents, or has classes or disks. If not, it only lists volumes that others
-    manage. It can then neither create an empty disk nor delete a kept one, so kept volumes would only pile up."""
+    """Whether the cluster has ever had node agents, or has classes or disks. Below `levels.EVERY_VOLUME_IS_KEPT`, only
+    such a cluster keeps volumes."""
     return state.attachments.used or bool(state.classes.rows or state.lifecycle.disks.rows)
 
 
 def is_tracked(state: State, volume: Volume) -> bool:
-    """Whether the volume is kept when a restore drops it, or when it is deregistered below
-    `levels.EVERY_VOLUME_IS_KEPT`. It isn't kept if its plugin runs only on nodes without a node agent."""
+    """Whether the volume is kept when it is deregistered, or when a restore drops it. Below
+    `levels.EVERY_VOLUME_IS_KEPT`, it isn't kept if its plugin runs only on nodes without a node agent."""
+    if state.has(levels.EVERY_VOLUME_IS_KEPT):
+        return bool(volume.external_id)
     if not (state.has(levels.KEPT_VOLUMES) and volume.external_id and manages_disks(state)):
         return False
     plugin = state.plugin(volume.plugin_id)
@@ -92,7 +94,7 @@ def store(state: State, row: KeptVolume) -> None:
 def keep_deregistered(state: State, volume: Volume) -> None:
     """Keep a volume that is being deregistered. Call this before the volume is removed. Nothing is kept if the
     namespace still has the same disk under another ID."""
-    if not (volume.external_id if state.has(levels.EVERY_VOLUME_IS_KEPT) else is_tracked(state, volume)):
+    if not is_tracked(state, volume):
         return
     if all(other.namespace != volume.namespace for other in state.sharing_disk(volume, state.volume_count())):
         store(state, as_kept(state, volume, DEREGISTERED))
@@ -133,7 +135,7 @@ def follow_registers(state: State, events: Iterable[Event]) -> None:
         for row in state.kept.on_disk(volume.plugin_id, volume.external_id):
             if row.namespace == volume.namespace:
                 state.kept.delete(row.id, state.index)
-                is_same = row.volume.id == volume.id and not in_remade_namespace(state, row)
+                is_same = row.volume.id == volume.id and not lives.in_remade_namespace(state, row)
                 facts = {name: value for name, value in row.facts.items() if is_same or name == PROTECTED.name}
                 set_facts(state, volume, facts | own_facts(state, volume))
 
@@ -145,14 +147,7 @@ def take_held_names(state: State, other: State) -> None:
             state.held_names.put(replace(row, registered_at=state.index))
 
 
-def in_remade_namespace(state: State, row: KeptVolume) -> bool:
-    """Whether the volume's namespace has been deleted since the volume was registered. A new namespace of the same name
-    may belong to other people."""
-    namespace = state.namespace(row.namespace)
-    return namespace is None or 0 < row.volume.create_index < namespace.create_index
-
-
 def is_former_tenants(state: State, row: KeptVolume) -> bool:
     """Whether the volume was given up before its namespace was deleted, so that its name is free in a new namespace. A
     volume that the restore of a backup has dropped was never given up."""
-    return state.has(levels.NAMES_OF_NEW_NAMESPACES) and row.why != DROPPED and in_remade_namespace(state, row)
+    return state.has(levels.NAMES_OF_NEW_NAMESPACES) and row.why != DROPPED and lives.in_remade_namespace(state, row)

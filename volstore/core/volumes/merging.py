@@ -322,8 +322,8 @@ def row_to_store(
 
 
 def moves_kept_secrets(state: State, given: volume_rows.Volume, command: Registration) -> bool:
-    """Whether a register keeps stored secrets, which may be among the mount flags, and changes the context or the mount
-    flags.
+    """Whether a register keeps stored secrets, which may be among the mount flags, and changes the context, the
+    parameters or the mount flags.
 
     These fields decide which server gets the secrets, and the caller may not be allowed to know the secrets.
     """
@@ -332,6 +332,8 @@ def moves_kept_secrets(state: State, given: volume_rows.Volume, command: Registr
         return False
     names_context = bool(given.context) or "context" in command.empty.get((given.namespace, given.id), ())
     moves = names_context and given.context != existing.context
+    if given.parameters and given.parameters != existing.parameters and state.has(levels.LEFT_OUT_STAYS):
+        moves = True  # A revert gives the parameters to the driver, together with the secrets.
     if given.mount_options is None or _is_redacted(given.mount_options):
         if moves and state.has(levels.LEFT_OUT_STAYS) and any(map(hides_a_secret, _flags(existing.mount_options))):
             return True

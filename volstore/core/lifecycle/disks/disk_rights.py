@@ -8,6 +8,7 @@ Every command that leads to a copy asks here, and every command that changes or 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from operator import attrgetter
 
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME
 from volstore.core.acl.rights import Acl
@@ -26,15 +27,32 @@ def other_owner(state: State, volume: Volume) -> str:
 
 
 def may_name(state: State, acl: Acl, given: Volume) -> bool:
-    """Whether the owner of a disk lets the ACL register it as a new volume, whose users could then mount the disk. The
-    owner has no say any more once it has neither a volume nor a kept volume for the disk."""
+    """Whether the owner of a disk lets the ACL register it as a new volume, whose users could then mount the disk."""
     disk = given.plugin_id, given.external_id
     if disk not in state.lifecycle.disks.rows and state.first_on_disk(*disk) is None:
         return True  # Most registers name a new disk, and this is the quickest way to tell.
-    owner = other_owner(state, given) if state.has(levels.OWNERS_ALLOW_NAMES) else ""
-    if not owner or acl.allows(WRITE_VOLUME, owner) or state.volume(given.namespace, given.id) is not None:
+    if not state.has(levels.OWNERS_ALLOW_NAMES) or state.volume(given.namespace, given.id) is not None:
         return True
-    return not state.on_disk_in(*disk, owner) and all(row.namespace != owner for row in state.kept.on_disk(*disk))
+    guardian = _guardian(state, *disk)
+    return guardian in ("", given.namespace) or acl.allows(WRITE_VOLUME, guardian)
+
+
+def _guardian(state: State, plugin_id: str, external_id: str) -> str:
+    """The namespace that decides on further names of a disk, or "" if the disk is free.
+
+    That is the disk's owner, while it has a volume or a kept volume for the disk. A deleted namespace stays the owner
+    of its kept disks, but can't decide anything, so the namespace that has taken such a disk since decides instead.
+    """
+    disk = plugin_id, external_id
+    owner, kept = lives.owner(state, *disk), state.kept.on_disk(*disk)
+    living = [row.volume for row in kept if not lives.in_remade_namespace(state, row)]
+    if state.on_disk_in(*disk, owner) or any(volume.namespace == owner for volume in living):
+        return owner
+    if all(row.namespace != owner for row in kept):
+        return ""
+    if names := lives.names_of(state, *disk) or living:
+        return min(names, key=attrgetter("create_index")).namespace
+    return owner if state.namespace(owner) is not None else ""
 
 
 def may_copy(state: State, acl: Acl, given: Volume) -> bool:

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from volstore.core.acl.callers import WRITE_VOLUME, Rights
 from volstore.core.acl.rights import Acl
+from volstore.core.kept.rows import KeptVolume
 from volstore.core.lifecycle.rows import Disk, FullDisk, FullSnapshot, VolumeSnapshot, full_disk, full_snapshot
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -59,6 +60,13 @@ def main_volume(state: State, plugin_id: str, external_id: str) -> Volume | None
 
 def is_kept_by_owner(state: State, disk: Disk) -> bool:
     return any(row.namespace == disk.namespace for row in state.kept.on_disk(disk.plugin_id, disk.external_id))
+
+
+def in_remade_namespace(state: State, row: KeptVolume) -> bool:
+    """Whether the volume's namespace has been deleted since the volume was registered. A new namespace of the same name
+    may belong to other people."""
+    namespace = state.namespace(row.namespace)
+    return namespace is None or 0 < row.volume.create_index < namespace.create_index
 
 
 def main_name(state: State, volume: Volume) -> Volume:
