@@ -34,7 +34,7 @@ from volstore.api.routes import api_server
 from volstore.backup.archive import BackupMeta, pack
 from volstore.backup.sealed import BackupKeys
 from volstore.cli import backups
-from volstore.cli.operator.health import risk_of_restarting
+from volstore.cli.operator.health import _care, risk_of_restarting
 from volstore.cli.volumes import overview
 from volstore.client import SyncClient
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
@@ -165,6 +165,12 @@ async def test_health_is_one_table_and_words(node: InProcessRegistry, cli: Cli) 
     assert re.search(
         r"Last backup += \d{4}-\d\d-\d\d \d\d:\d\d:\d\d \(by server1\)", (await cli("operator", "health")).stdout
     )
+
+
+def test_the_last_backup_may_be_one_that_the_leader_has_found_at_its_destination() -> None:
+    server = {"name": "s1", "certificate_days": None, "last_backup": None, "data_key": "", "backup_key": ""}
+    assert dict(_care([server | {"schedule": {"last": 1.8e9}}]))["Last backup"].endswith("(by s1)")
+    assert dict(_care([server | {"schedule": {"last": 0.0}}]))["Last backup"] == "none"
 
 
 async def test_health_on_a_terminal_speaks_of_servers_and_of_the_registry(

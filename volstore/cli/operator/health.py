@@ -132,6 +132,7 @@ def _care(servers: list[dict[str, Any]]) -> list[tuple[str, str]]:
     """Return the lines about certificates, keys and backups."""
     ends = [(days, server["name"]) for server in servers if (days := server["certificate_days"]) is not None]
     saved = [(when, server["name"]) for server in servers if (when := server["last_backup"]) is not None]
+    saved += [(when, server["name"]) for server in servers if (when := (server["schedule"] or {}).get("last"))]
     (days, first), (when, last) = min(ends, default=(0, "")), max(saved, default=(0, ""))
     backup = f"{datetime.fromtimestamp(when):%Y-%m-%d %H:%M:%S} (by {last})" if last else "none"
     end = f"in {days:.0f} days" if days > 0 else f"{-days:.0f} days ago"
