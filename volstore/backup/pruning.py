@@ -48,7 +48,8 @@ class Survey:
         if self.foreign:
             found.append(
                 f"{len(self.foreign)} backup(s) are another cluster's and are never removed, the newest is "
-                f"{self.foreign[0].address}: restore it if this cluster replaces that one, then move them elsewhere"
+                f"{self.foreign[0].address}: if this cluster was set up anew to replace that one, restore it. Then "
+                "move these backups elsewhere"
             )
         if self.ahead:
             found.append(

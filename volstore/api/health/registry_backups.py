@@ -17,7 +17,8 @@ NO_REGISTRY_BACKUP = declare(
     "no-registry-backup",
     NOTICE,
     "A volume has no backups of its own, and the servers know of no registry backup.",
-    "Back that volume up. Or save the registry, with the setting backup_to or with the unit volstore-backup.timer.",
+    "Save the registry, with the setting backup_to or with the unit volstore-backup.timer. If node agents mount your "
+    "volumes, you can back each volume up instead.",
 )
 NEEDS_KEY = declare(
     "registry-backup-needs-key",
