@@ -95,7 +95,8 @@ def named_in(node, path):
     if isinstance(node, ast.Constant):
         for quoted, in_prose in re.findall(r"`(volstore [^`]+)`|(?<!-u )(volstore [\w =-]+)", text_of(node)):
             yield quoted or in_prose, not quoted
-    for child in ast.iter_child_nodes(node):
+    # A dictionary's keys are never printed: they are the stored texts that the wording replaces.
+    for child in node.values if isinstance(node, ast.Dict) else ast.iter_child_nodes(node):
         yield from named_in(child, path)
 
 
