@@ -263,7 +263,8 @@ class Story:
         if host is self.standby and self.container_name:
             self.type(f"{self.engine} rm -f {self.container_name} || true", host)
             options += f" --name {self.container_name}"
-        self.type(f"mkdir -p /srv/{self.name}", host)  # A standby that has never served lacks it, and podman needs it.
+        # A standby that has never served lacks the path, which podman needs. One that has served has blocked the path.
+        self.type(f"ls -d /srv/{self.name} || mkdir /srv/{self.name}", host)
         id = self.type(f"{self.engine} create {options} {self.image} true", host).split()[-1]
         if self.engine == "docker" and is_stuck:
             with wrecks.stuck(host, id):

@@ -543,7 +543,7 @@ def test_a_project_that_names_its_volume_starts_only_in_its_turn_after_a_power_c
     host.sh(f"docker run -d --name browser --restart always --network none -v {service.name}:/data bb sleep 600")
 
     host.power_cut()
-    lab.volstore("service", "stop", "--detach", "main")
+    lab.volstore("service", "stop", "--yes", "--detach", "main")
     for _ in range(2):
         host.boot()
         until(lambda: host.sh("docker ps -qf name=browser"), "the other user of the volume is back")
