@@ -1,11 +1,13 @@
-# First create the members' certificates, their keys for data at rest, and the secret of the first token. Keep
-# ca-key.pem and the file token where they are created:
+# First create the members' certificates, their keys for data at rest, the key of the registry backups, and the secret
+# of the first token. Keep ca-key.pem and the file token where they are created. Store backup.keys outside the cluster,
+# because no backup can be restored without that file:
 #   volstore tls ca create
 #   for n in 0 1 2; do
 #     volstore tls cert create --server --name volstore-$n --host volstore-$n.volstore-raft --host volstore
 #     volstore keys create data-volstore-$n.keys
 #   done
-#   kubectl -n volstore create secret generic volstore-tls --from-file=ca.pem \
+#   volstore keys create backup.keys
+#   kubectl -n volstore create secret generic volstore-tls --from-file=ca.pem --from-file=backup.keys \
 #     $(ls server-volstore-*.pem data-volstore-*.keys | sed s/^/--from-file=/)
 #   (umask 077; python3 -c 'import uuid; print(uuid.uuid4(), end="")' > token)
 #   kubectl -n volstore create secret generic volstore-first-token \
@@ -116,6 +118,7 @@ spec:
             - {name: VOLSTORE_TLS_CERT_FILE, value: /etc/volstore/own/cert.pem}
             - {name: VOLSTORE_TLS_KEY_FILE, value: /etc/volstore/own/key.pem}
             - {name: VOLSTORE_ENCRYPTION_KEY_FILE, value: /etc/volstore/own/data.keys}
+            - {name: VOLSTORE_BACKUP_KEY_FILE, value: /etc/volstore/own/backup.keys}
             - {name: VOLSTORE_TLS_HTTP, value: "true"}
             - {name: VOLSTORE_ACL_ENABLED, value: "true"}
             # The time-outs of `volstore setup`, with which a busy machine elects no leader needlessly.
@@ -158,6 +161,7 @@ spec:
             - {name: members, mountPath: /etc/volstore/own/cert.pem, subPathExpr: server-$(VOLSTORE_NAME).pem, readOnly: true}
             - {name: members, mountPath: /etc/volstore/own/key.pem, subPathExpr: server-$(VOLSTORE_NAME)-key.pem, readOnly: true}
             - {name: members, mountPath: /etc/volstore/own/data.keys, subPathExpr: data-$(VOLSTORE_NAME).keys, readOnly: true}
+            - {name: members, mountPath: /etc/volstore/own/backup.keys, subPathExpr: backup.keys, readOnly: true}
       volumes:
         - name: authority
           secret: {secretName: volstore-tls, defaultMode: 0440, items: [{key: ca.pem, path: ca.pem}]}

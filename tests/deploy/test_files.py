@@ -185,13 +185,19 @@ def test_kubernetes_runs_three_one_of_which_may_be_away() -> None:
 @pytest.mark.parametrize("name", ["volstore-0", "volstore-1", "volstore-2"])
 def test_a_pod_sees_the_keys_of_its_own_member_alone(name: str) -> None:
     path = DEPLOY / "kubernetes/volstore.yaml"
-    made = re.search(r"create secret generic volstore-tls --from-file=ca.pem \\\n# +\$\(ls (.*?) \|", path.read_text())
+    made = re.search(
+        r"volstore-tls --from-file=ca.pem --from-file=backup.keys \\\n# +\$\(ls (.*?) \|", path.read_text()
+    )
     assert made is not None
     # The files that its opening commands leave in the folder from which the Secret is made.
     members = [f"volstore-{n}" for n in range(3)]
     kinds = ("server-{}.pem", "server-{}-key.pem", "data-{}.keys")
-    there = {"ca.pem", "ca-key.pem", *(kind.format(member) for member in members for kind in kinds)}
-    secret = {"ca.pem", *(file for file in there for pattern in made[1].split() if fnmatch(file, pattern))}
+    there = {"ca.pem", "ca-key.pem", "backup.keys", *(kind.format(member) for member in members for kind in kinds)}
+    secret = {
+        "ca.pem",
+        "backup.keys",
+        *(file for file in there for pattern in made[1].split() if fnmatch(file, pattern)),
+    }
     assert secret == there - {"ca-key.pem"}
     pod = by_kind(path)["StatefulSet/volstore"]["spec"]["template"]["spec"]
     (container,) = pod["containers"]
@@ -207,7 +213,7 @@ def test_a_pod_sees_the_keys_of_its_own_member_alone(name: str) -> None:
             seen |= shown
     environment = {one["name"]: one.get("value", "") for one in container["env"]}
     assert {seen[value] for variable, value in environment.items() if variable.endswith("_FILE")} == set(seen.values())
-    assert set(seen.values()) == {"ca.pem", *(kind.format(name) for kind in kinds)}
+    assert set(seen.values()) == {"ca.pem", "backup.keys", *(kind.format(name) for kind in kinds)}
 
 
 def agrees(environment: dict[str, str], host: str) -> None:

@@ -128,7 +128,7 @@ class Clients:
 
     async def writer(self, client, url):
         name = f"v{PORTS[client[0]]}-{client[2]}"
-        await self.ask("PUT", f"{url}/volume/csi/{name}", volume(name, Name=str(next(self.changes))))
+        await self.ask("PUT", f"{url}/volume/csi/{name}", {"Volumes": [volume(name, Name=str(next(self.changes)))]})
         self._succeeded(client)
 
     async def reader(self, client, url):
@@ -152,11 +152,11 @@ class Clients:
 
     async def rename(self, server):
         """Changes the watched volume, and returns its new name."""
-        name = f"name-{time.monotonic()}"
+        name, path = f"name-{time.monotonic()}", f"{_url(server)}/volume/csi/watched"
 
         async def is_done():
             with suppress(*_FAILURES):
-                return await self.ask("PUT", f"{_url(server)}/volume/csi/watched", volume("watched", Name=name))
+                return await self.ask("PUT", path, {"Volumes": [volume("watched", Name=name)]})
 
         await until(is_done, what="a write")
         return name

@@ -68,6 +68,7 @@ async def test_a_killed_leader_is_felt_and_nothing_else_goes_wrong(tmp_path: Pat
         await must_be_whole(nodes)
         load.expect_up(victim.name)
         await load.steady()
+        await until(lambda: {request.kind for request in load.requests} == set(Kind), what="each kind of request")
         await load.stop()
         finals = await read_finals(as_nodes(nodes), Access(), load.prefix)
     assert load.ended is not None

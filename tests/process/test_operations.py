@@ -230,7 +230,7 @@ async def test_a_survivor_is_made_a_cluster_of_one_that_grows_again(tmp_path: Pa
         directory = tmp_path / survivor.name
         words = await asyncio.to_thread(offline.plan_recovery, directory, None)
         assert "The other members (s2, s3) would no longer be members" in words
-        assert "both clusters would prune the same backups" in words
+        assert "must never run again on their present data directories" in words
         assert "a cluster of one now" in await asyncio.to_thread(offline.recover, directory, None)
         survivor.start()
         await until(partial(ready, session, survivor), what="the survivor to serve")

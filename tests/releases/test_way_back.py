@@ -114,8 +114,9 @@ def test_a_second_namespace_gets_no_copy(site):
     disk = created["Volumes"][0]["ExternalID"]
     alias, schedule = {"PluginID": "dir", "ExternalID": disk} | WRITABLE, {"SnapshotSchedule": "every 1h, kept for 2h"}
     assert site.server.ask("DELETE", "/v1/volume/csi/v/delete?namespace=prod", token=prod)[0] == 200
-    assert put(other, "alias?namespace=other", alias)[0] == 200
+    assert put(other, "alias?namespace=other", alias)[0] == 403
+    site.ask("PUT", "/v1/volume/csi/alias?namespace=other", alias)
     assert put(other, "copy/first-use?namespace=other", {"Class": "binned", "Clone": "alias"})[0] == 403
     assert put(other, "alias/facts?namespace=other", schedule)[0] == 403
-    assert put(other, "alias?namespace=other", alias | schedule)[0] == 403
+    assert put(other, "alias?namespace=other", {"Volumes": [alias | schedule | {"ID": "alias"}]})[0] == 403
     assert put(prod, "v/restore?namespace=prod")[0] == 200

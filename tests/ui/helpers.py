@@ -25,7 +25,7 @@ def host(tmp_path_factory: pytest.TempPathFactory, browser: Browser) -> Iterator
         made = Host(server.url, 1, "db-1", "nvme", Driver())
         schedule = {"Every": "6h", "Keep": "168h"}
         fast = {"Description": HOSTILE, "PluginID": "nvme", "DefaultSize": GIB, "SnapshotSchedule": schedule}
-        send(server.url, "class/fast", fast)
+        send(server.url, "class/fast", {"KeepDeleted": "0"} | fast)
         yield made
 
 

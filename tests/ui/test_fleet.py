@@ -28,7 +28,7 @@ def host(tmp_path_factory: pytest.TempPathFactory, browser: Browser) -> Iterator
         server.start()
         run(lambda session: formed(session, [server]))
         alive, dead = Host(server.url, 1, "db-a", "san", Driver()), Host(server.url, 2, "db-b", "san")
-        send(server.url, "class/plain", {"PluginID": "san", "DefaultSize": GIB})
+        send(server.url, "class/plain", {"PluginID": "san", "DefaultSize": GIB, "KeepDeleted": "0"})
         send(server.url, "class/safe", {"PluginID": "san", "DefaultSize": GIB, "KeepDeleted": "24h"})
         alive.create("logs", "plain")
         alive.mount("logs", 100, User(CONTAINER, "pg"))

@@ -143,7 +143,7 @@ def test_a_filter_without_matches_does_not_say_that_there_are_no_volumes(page: P
 
 def test_chosen_columns_show_on_a_laptop_and_follow_the_address(page: Page) -> None:
     page.set_viewport_size({"width": 1200, "height": 800})
-    page.goto("#/volumes?columns=Capacity,Modes")
+    page.goto("#/volumes?columns=Size,Modes")
     expect(page.get_by_role("columnheader", name="Size")).to_be_visible()
     page.goto("#/volumes")
     expect(page.get_by_label("Modes")).not_to_be_checked()
