@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import io
 import subprocess
+from contextlib import contextmanager
 from unittest import mock
 
 import pytest
 
 from tests.csi.world import needs_root, until
 from tests.process.sites import a_site, left_on, remove, restart
+from volstore.cli_common import questions
 from volstore.linux import syscalls
 from volstore.linux.mounts import mountinfo
 from volstore.setup.services import Processes
@@ -31,10 +33,10 @@ def test_backups_audit_logs_and_keys_among_a_servers_data_stay():
 
         before = left_on(site, "s1")
         for typed in ("n\n", ""):
-            with mock.patch("sys.stdin", terminal(typed)):
+            with terminal(typed):
                 code, said = remove(site, "s1")
             assert (code, "Nothing was changed" in said, left_on(site, "s1")) == (1, True, before), said
-        with mock.patch("sys.stdin", terminal("y\n")):
+        with terminal("y\n"):
             code, said = remove(site, "s1")
         assert code == 0, said
         audit_logs = ["data/audit.jsonl", "data/audit.jsonl.1"]
@@ -42,10 +44,10 @@ def test_backups_audit_logs_and_keys_among_a_servers_data_stay():
         assert left_on(site, "s1") == ["data", *audit_logs, *backups, "tls", "tls/mine.keys"]
 
 
+@contextmanager
 def terminal(typed):
-    keyboard = io.StringIO(typed)
-    keyboard.isatty = lambda: True
-    return keyboard
+    with mock.patch("sys.stdin", io.StringIO(typed)), mock.patch.object(questions, "has_terminal", lambda: True):
+        yield
 
 
 def test_a_member_changes_its_address_only_if_the_others_are_a_majority():
