@@ -46,7 +46,7 @@ def test_backups_audit_logs_and_keys_among_a_servers_data_stay():
 
 @contextmanager
 def terminal(typed):
-    with mock.patch("sys.stdin", io.StringIO(typed)), mock.patch.object(questions, "has_terminal", lambda: True):
+    with mock.patch("sys.stdin", io.StringIO(typed)), mock.patch.object(questions, "has_terminal", return_value=True):
         yield
 
 
