@@ -28,6 +28,7 @@ def test_backups_audit_logs_and_keys_among_a_servers_data_stay():
         files = {"backup_to": "data/backups", "audit_file": "data/audit.jsonl", "backup_key_file": "tls/mine.keys"}
         restart(site, "s1", "".join(f'{setting} = "{own / name}"\n' for setting, name in files.items()))
         until(lambda: list((own / "data/backups").glob("volstore-*.snap")), "the leader has saved a backup")
+        until((own / "data/last-backup").exists, "the server has noted the backup")
         (backup,) = (own / "data/backups").glob("volstore-*.snap")
         (own / "data/audit.jsonl.1").write_text("rotated\n")
 
