@@ -89,7 +89,7 @@ def test_an_idle_agent_is_small(short_path: Path) -> None:
 
 def test_a_bare_host_has_the_usual_port_as_for_the_command_line() -> None:
     settings = load({"servers": ["s1", "s2:5646", "https://s3/"]}, {}, None)
-    assert settings.servers == ("http://s1:4646", "http://s2:5646", "https://s3:443")
+    assert settings.servers == ("https://s1:4646", "https://s2:5646", "https://s3:443")
 
 
 def test_an_empty_value_counts_as_not_given(tmp_path):
@@ -115,11 +115,10 @@ def test_a_wrong_file_is_refused(tmp_path, text, told):
         load({}, {}, str(file))
 
 
-def test_a_token_or_a_certificate_makes_a_bare_address_https():
+def test_the_nodes_secret_takes_plain_http_to_another_machine_only_if_the_address_says_so():
     def servers(**flags):
         return load({"servers": ("s1", "localhost", "http://s2:4646"), **flags}, {}, None).servers
 
-    assert servers() == ("http://s1:4646", "http://localhost:4646", "http://s2:4646")
-    assert servers(token_file="token") == ("https://s1:4646", "http://localhost:4646", "http://s2:4646")
+    assert servers() == servers(token_file="token") == ("https://s1:4646", "http://localhost:4646", "http://s2:4646")
     for flags in ({"ca_file": "ca.pem"}, {"cert_file": "me.pem", "key_file": "key.pem"}):
         assert servers(**flags) == ("https://s1:4646", "https://localhost:4646", "http://s2:4646")
