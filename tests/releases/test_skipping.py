@@ -1,6 +1,7 @@
 """An upgrade that skips a release is refused before anything is changed, and the ways on that it names work."""
 
 import asyncio
+import os
 import re
 import subprocess
 import sys
@@ -12,6 +13,7 @@ from tests.csi.world import until as wait_until
 from tests.process.agents import START_LIMIT, digests_agree, formed, get, until, volume
 from tests.process.builds import RELEASES, TOO_OLD, release, this_build
 from tests.process.clusters import registered
+from tests.process.sites import a_site
 from tests.process.upgrades import cluster, started, turned
 from tests.releases import trees
 from tests.releases.live_node import live_node
@@ -113,6 +115,20 @@ async def test_a_server_that_replays_the_old_releases_log_outlasts_a_server_that
         await until(lambda: "stop 's3', upgrade it" in late.output(), what="the refusal")
         await stop_all_and_start(session, [first, second], this_build())
         await register(session, first, "restarted")
+
+
+@needs_root
+def test_a_new_machine_that_joins_old_servers_is_refused_before_it_gets_settings():
+    old = release(TOO_OLD[-1])
+    with a_site() as site:
+        variables = {**os.environ, "PYTHONPATH": str(old), "XDG_CONFIG_HOME": str(site.folder / "s1")}
+        setup = [sys.executable, "-m", "volstore", *map(str, site.server("s1"))]
+        printed = subprocess.run(setup, cwd=old, env=variables, capture_output=True, text=True, timeout=180).stdout
+        tokens = dict(re.findall(r"setup (server|node) --join (\S+)", printed))
+        for role, arguments in (("server", site.server("s2")), ("node", site.node("h1"))):
+            code, said = site.run(*arguments, "--join", tokens[role])
+            assert (code, BOTH_WAYS in said) == (1, True), said
+        assert [*site.folder.glob("*/*.toml")] == [site.folder / "s1/volstore.toml"]
 
 
 @needs_root

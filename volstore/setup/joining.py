@@ -20,12 +20,14 @@ from cryptography import x509
 
 from volstore.agent.config import AgentConfig
 from volstore.cli_common import contexts
-from volstore.cli_common.output import Failed, complain, echo
+from volstore.cli_common.output import Failed, complain, echo, failing
 from volstore.client import ClientError, Connection, HttpError, SyncClient
+from volstore.client.members import MEMBERS
 from volstore.common import other_servers, paths
 from volstore.common.text_files import read_text
 from volstore.common.units import format_duration
 from volstore.protocol.join_token import JoinToken
+from volstore.protocol.versions import too_old_servers
 from volstore.setup.machine import Machine
 from volstore.tls.certificates import fingerprint, pem_of, read_certificates
 
@@ -88,6 +90,18 @@ def join(token: JoinToken, body: Mapping[str, str]) -> tuple[bytes, Any]:
             raise Failed(f"Error joining: {error}") from None
         except ClientError as error:
             raise Failed(f"Error joining: {error}") from None
+
+
+def client_of(token: JoinToken, secret: str, machine: Machine) -> SyncClient:
+    """Make a client for the servers that this machine has just joined, with the secret that the join has made valid."""
+    return SyncClient(Connection(",".join(urls(token.servers)), secret, cacert=str(machine.ca)), patience=0)
+
+
+def check_versions(client: SyncClient) -> None:
+    """Raise Failed if a server is too old to run beside this version."""
+    with failing("asking for the servers' versions"):
+        if why := too_old_servers(client.get(MEMBERS)):
+            raise Failed(f"Error: {why}")
 
 
 def _check_clock(seconds_ahead: float) -> None:

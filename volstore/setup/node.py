@@ -26,7 +26,7 @@ from volstore.node.host import state_dir
 from volstore.node.host.state_dir import IdentityError, StateDirOwner, WrongStateDir
 from volstore.node.settings import NodeSettings, load
 from volstore.protocol.join_token import JoinToken
-from volstore.setup.joining import check_cluster, context_file, join, keep_context, urls
+from volstore.setup.joining import check_cluster, check_versions, client_of, context_file, join, keep_context, urls
 from volstore.setup.machine import Machine, secret_in, show_plan, write, write_key, write_once
 from volstore.setup.services import Service, services_of, wait_for
 from volstore.setup.storage import Storage, advise_class, give_class, topologies_of
@@ -194,6 +194,7 @@ class NodeSetup:
         }
         authorities, joined = join(token, body)
         write_once(machine.ca, lambda: authorities)
+        check_versions(client_of(token, body["SecretID"], machine))
         if joined["Certificate"]:
             write(self._certificate, joined["Certificate"].encode())
         # The node agent looks for servers in this file too. That matters if all servers in its settings have been
