@@ -48,7 +48,7 @@ def confirm(question: str, *, yes: bool) -> None:
     if not has_terminal():
         raise Failed(f"{question}\nError: there is no terminal on which to ask, so nothing was changed: give --yes")
     with suppress(click.Abort):  # The end of the input counts as "no".
-        if click.confirm(question, err=True):
+        if click.confirm(question, err=True):  # noqa: TID251
             return
     raise Failed("Nothing was changed")
 

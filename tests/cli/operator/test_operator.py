@@ -310,9 +310,18 @@ async def test_a_report_of_a_defect_holds_what_could_be_had(node: InProcessRegis
     assert not any(b"31d5a4e0-secret" in content for content in found.values())
 
 
-async def test_only_a_members_directory_is_recovered_and_only_after_a_yes(cli: Cli) -> None:
+async def test_only_a_members_directory_is_recovered_and_only_after_a_yes(cli: Cli, monkeypatch) -> None:
     result = await cli("operator", "recover", "nowhere")
     assert (result.code, result.stderr) == (1, "nowhere is not a directory\n")
+    recovered = []
+    monkeypatch.setattr("volstore.server.offline.plan_recovery", lambda *arguments: "the plan")
+    monkeypatch.setattr("volstore.server.offline.recover", lambda *arguments: recovered.append(arguments) or "done")
+    piped = await cli("operator", "recover", "data", stdin=b"y\n")
+    assert (piped.code, piped.stderr.endswith("give --yes\n"), recovered) == (1, True, [])
+    assert ((await cli("operator", "recover", "--yes", "data")).code, len(recovered)) == (0, 1)
+    monkeypatch.setattr("volstore.cli_common.questions.has_terminal", lambda: True)
+    codes = [(await cli("operator", "recover", "data", stdin=answer)).code for answer in (b"n\n", b"y\n")]
+    assert (codes, len(recovered)) == ([1, 0], 2)
 
 
 async def test_a_peer_is_moved_by_its_name_and_keeps_its_disk(server: RecordedServer, cli: Cli) -> None:

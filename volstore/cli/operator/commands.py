@@ -16,6 +16,7 @@ from volstore.cli.operator.health import debug, health, restart_plan
 from volstore.cli_common.arguments import Duration, Group, connected, key_file_option, output_options, reading
 from volstore.cli_common.output import Failed, Form, complain, echo, failing, fields, table
 from volstore.cli_common.paging import Paging, choice_options
+from volstore.cli_common.questions import confirm, yes_option
 from volstore.cli_common.terminal import progress
 from volstore.client import HttpError, SyncClient
 
@@ -303,7 +304,7 @@ def reset_bootstrap(directory: Path, index: int, key_file: Path | None) -> None:
 @_DATA_DIR
 @key_file_option
 @click.option("--raft-advertise", metavar="HOST:PORT", help="Where new members reach this server. [as before]")
-@click.option("-y", "--yes", is_flag=True, help="Don't ask.")
+@yes_option
 def recover(directory: Path, key_file: Path | None, raft_advertise: str | None, yes: bool) -> None:
     """Make a cluster of one from the stopped server in DATA_DIR, after the permanent loss of a majority.
 
@@ -320,8 +321,7 @@ def recover(directory: Path, key_file: Path | None, raft_advertise: str | None, 
         raise click.BadParameter(str(error), param_hint="--raft-advertise") from None
     try:
         echo(offline.plan_recovery(directory, key_file))
-        if not yes and not click.confirm("Make a cluster of one out of it?", err=True):
-            raise Failed("nothing was changed")
+        confirm("Make a cluster of one out of it?", yes=yes)
         echo(offline.recover(directory, key_file, address))
     except offline.OfflineError as error:
         raise Failed(str(error)) from None

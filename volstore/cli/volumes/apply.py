@@ -31,6 +31,7 @@ from volstore.cli.volumes.readings import Readings
 from volstore.cli_common.arguments import LARGEST_FILE_BYTES, SingleDash, complete_volume, connected, read_file
 from volstore.cli_common.output import FORMS, Failed, complain, echo, failing, write_private
 from volstore.cli_common.paging import listed
+from volstore.cli_common.questions import confirm, yes_option
 from volstore.cli_common.terminal import progress
 from volstore.client import ClientError, SyncClient
 from volstore.common.text import printable
@@ -52,7 +53,7 @@ _REFUSED = "refused"
 @click.argument("paths", metavar="FILE|DIR…", nargs=-1, required=True, type=click.Path(allow_dash=True))
 @click.option("--dry-run", is_flag=True, help="Change nothing; exit 2 if something would change.")
 @click.option("--prune", is_flag=True, help="Deregister volumes of the same namespaces that are in no file.")
-@click.option("-y", "--yes", is_flag=True, help="Don't ask before that.")
+@yes_option
 @click.option(
     "--secrets", "compare_secrets", is_flag=True, help="Compare secrets and mount flags, too, by a registry backup."
 )
@@ -94,8 +95,8 @@ def apply(
     _tell_of_other_disks(client, given, there)
     if dry_run:
         _end_dry_run(changes, surplus)
-    if surplus and not yes:
-        _ask(len(surplus))
+    if surplus:
+        confirm(f"Deregister {len(surplus)} volume(s)?", yes=yes)
     _do(client, changes, surplus, Readings(indexes, there, hidden=not compare_secrets))
 
 
@@ -211,15 +212,6 @@ def _end_dry_run(changes: Sequence[Change], surplus: Sequence[Key]) -> NoReturn:
     kinds = Counter(change.kind for change in changes)
     echo(f"{kinds[CREATED]} to create, {kinds[CHANGED]} to change, {len(surplus)} to deregister; nothing was changed")
     raise click.exceptions.Exit(_DIFFERS if kinds[CREATED] or kinds[CHANGED] or surplus else 0)
-
-
-def _ask(count: int) -> None:
-    try:
-        sure = click.confirm(f"Deregister {count} volume(s)?", err=True)
-    except click.Abort:
-        raise Failed("Nothing was changed: nobody answered, and only --yes deregisters without asking") from None
-    if not sure:
-        raise Failed("Nothing was changed")
 
 
 def _do(client: SyncClient, changes: Sequence[Change], surplus: Sequence[Key], readings: Readings) -> None:
