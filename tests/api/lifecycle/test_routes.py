@@ -154,3 +154,27 @@ async def test_a_disk_in_the_drivers_list_names_its_volume_and_has_its_context(a
     assert (await agent.admin("PUT", "/v1/volume/csi/v", body(Context={"server": "nas"})))[0] == 200
     (disk,) = (await agent.admin("GET", "/v1/volumes/external?plugin_id=p"))[1]["Volumes"]
     assert (disk["Status"], disk["VolumeContext"]["server"]) == ("registered as default/v", "nas")
+
+
+def batch(disks):
+    return {"Volumes": [body(f"v{n}", ExternalID=disk)["Volumes"][0] for n, disk in enumerate(disks)]}
+
+
+async def test_the_plugin_checks_and_grows_each_volume_of_a_large_register(agent):
+    driver = agent.drivers["p"]
+    disks = [driver._new(driver.disks, f"d{number}", 10).id for number in range(101)]
+    status, text = await agent.admin("PUT", "/v1/volumes", batch([*disks[:100], "missing"]))
+    assert (status, "missing" in str(text), agent.api.registry.state.volume_count()) == (400, True, 0), text
+    status, answer = await agent.admin("PUT", "/v1/volumes", sent := batch(disks))
+    assert (status, answer["Warnings"]) == (200, "")
+    sent["Volumes"][-1]["RequestedCapacityMin"] = 20
+    assert (await agent.admin("PUT", "/v1/volumes", sent))[0] == 200
+    assert driver.disks[disks[-1]].size == 20
+
+
+async def test_a_large_register_waits_only_once_for_a_plugin_that_hangs(agent, monkeypatch):
+    monkeypatch.setattr("volstore.api.lifecycle.learning.SECONDS", 0.01)
+    agent.open.clear()
+    status, answer = await agent.admin("PUT", "/v1/volumes", batch(f"d{number}" for number in range(250)))
+    assert (status, "didn't answer in time" in answer["Warnings"]) == (200, True)
+    assert len(agent.api.registry.state.lifecycle.questions) == 100

@@ -70,7 +70,7 @@ async def _commit_register(call: http.Call, command: RegisterVolumes, facts: Fac
     read_at = cas.read_at(call, [(volume.namespace, volume.id) for volume in command.volumes])
     if registering.asks_plugins(state, command):
         return await registering.register(call, command, facts, read_at)
-    answer = Registered(call, registering.unchecked(state, command))
+    answer = Registered(call, [])
     done = await cas.commit(call, command, with_facts(_NOT_TOO_LARGE, facts), read_at)
     answer.add(command)
     return done.reply(answer.json(done.index))

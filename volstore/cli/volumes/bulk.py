@@ -31,7 +31,7 @@ _MOST_ROWS, _MOST_BYTES, _MOST_VALUES = 400, 300_000, 10_000
 because an allocation's IDs count twice there, and so does a row with text beyond ASCII. The rows' indexes in `cas` also
 fit into a URL of 8 KiB."""
 _MOST_CHECKED = 100
-"""A server asks no plugin about a request with more volumes than this."""
+"""A server asks the plugins about so many volumes at a time, so a larger request could outlast the client's wait."""
 _OF_ONE_VOLUME = (
     HTTPStatus.BAD_REQUEST,
     HTTPStatus.FORBIDDEN,
