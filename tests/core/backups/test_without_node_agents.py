@@ -4,14 +4,16 @@ import pytest
 
 from tests.core.backups.helpers import backup_of, restore, stage
 from tests.core.machine import Machine, allocation, claim_volume, volume
+from volstore.backup.preview import tried, unlike_the_backup
 from volstore.core.backups import pause
 from volstore.core.backups.commands import RestoreBackup
 from volstore.core.claims.allocation_commands import PutAllocations
 from volstore.core.claims.rows import WRITE
 from volstore.core.kept import making_room
 from volstore.core.kept.commands import RestoreVolume
+from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import DeleteNode
-from volstore.core.volumes.commands import DeregisterVolume
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 
 
 def registry(*volumes, **more):
@@ -98,3 +100,41 @@ def test_a_volume_that_the_bin_has_forgotten_comes_back_with_the_backup(monkeypa
     assert not machine.state.kept.named("default", "a")
     restore(machine, backup)
     assert sorted(row.id for row in machine.state.oldest_volumes()) == ids
+
+
+def with_new_tenant():
+    """A registry whose namespace `team` was deleted and made again, and a backup from the former tenant's time."""
+    machine = registry()
+    machine.done(PutNamespace("team", "former"))
+    machine.done(RegisterVolumes([volume(id, namespace="team", secrets={"key": "former"}) for id in ("db", "logs")]))
+    backup = backup_of(machine)
+    for id in ("db", "logs"):
+        machine.done(DeregisterVolume("team", id))
+    machine.done(DeleteNamespace("team"))
+    machine.done(PutNamespace("team", "new"))
+    return machine, backup
+
+
+def keys_after(machine, backup, *, keep_access=True):
+    stage(machine, backup)
+    machine.done(RestoreBackup("r", keep_access=keep_access))
+    return {row.id: row.secrets["key"] for row in machine.state.oldest_volumes()}
+
+
+def test_a_new_namespace_of_the_same_name_gets_nothing_of_the_former_tenants():
+    machine, backup = with_new_tenant()
+    machine.done(RegisterVolumes([volume(id, namespace="team", secrets={"key": "new"}) for id in ("db", "own")]))
+    trial = tried([backup_of(machine)], backup, RestoreBackup("r", keep_access=True), machine.clock)
+    (said,) = unlike_the_backup(trial)
+    assert said.startswith("namespace team and its volumes stay as they are")
+    for _ in range(2):
+        assert keys_after(machine, backup) == {"db": "new", "own": "new"}
+    assert machine.state.namespace("team").description == "new"
+
+
+@pytest.mark.parametrize("way", ["with the backup's tokens", "without the new namespace"])
+def test_the_former_tenants_volumes_come_back_on_request(way):
+    machine, backup = with_new_tenant()
+    if keep_access := way == "without the new namespace":
+        machine.done(DeleteNamespace("team"))
+    assert keys_after(machine, backup, keep_access=keep_access) == {"db": "former", "logs": "former"}

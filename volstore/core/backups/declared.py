@@ -36,6 +36,8 @@ class Backup(NamedTuple):
     """Adding this to one of the backup's log times gives the present state's log time."""
     is_news: bool
     """Whether the cluster inherits what only the backup knows (inheriting.py)."""
+    spared: set[str]
+    """The namespaces that stay as they are, with their volumes, because their tokens may be those of other people."""
 
 
 def _classes(state: State, backup: Backup) -> None:
@@ -76,7 +78,7 @@ def _plugins(state: State, backup: Backup) -> None:
 
 
 def _volumes(state: State, backup: Backup) -> None:
-    after_restore.bring_back(state, backup.state, backup.gone)
+    after_restore.bring_back(state, backup.state, backup.gone, backup.spared)
     owners.follow_restore(state, backup.state)
 
 
@@ -84,7 +86,9 @@ def _namespaces(state: State, backup: Backup) -> None:
     """A namespace stays if anything is left in it, because nobody could reach that without the namespace."""
     wanted, with_kept = dict(backup.state.namespace_rows.rows), {row.namespace for row in state.kept}
     for row in state.namespaces():
-        if row.name in wanted:
+        if row.name in backup.spared:
+            wanted[row.name] = row
+        elif row.name in wanted:
             # The index tells a namespace from an earlier one of its name, whose kept volumes belong to other people.
             # Inherited volumes have the indexes of another cluster, and must not be taken for those.
             theirs = wanted[row.name]

@@ -55,6 +55,16 @@ def restored_access(state: State, backup: State, *, foreign: bool) -> RestoredAc
     return RestoredAccess(state, backup, is_news=news, removed=inheriting.removed_nodes(state))
 
 
+def spared_namespaces(state: State, backup: State, *, keep_access: bool, foreign: bool) -> set[str]:
+    """The namespaces that were deleted and made again since the backup. Their present tokens may be other people's, so
+    they must not get the backup's volumes. A new cluster's namespaces were made to receive the backup, and don't count.
+    """
+    if not (keep_access and state.has(levels.RESTORES_SPARE_NEW_TENANTS)) or is_news(state, backup, foreign=foreign):
+        return set()
+    former = {row.name: row.create_index for row in backup.namespaces()}
+    return {row.name for row in state.namespaces() if row.create_index > former.get(row.name, row.create_index)}
+
+
 def restore(state: State, backup: State, *, keep_access: bool, foreign: bool, hosts_checked: bool) -> None:
     """The arguments are those of RestoreBackup. If the cluster becomes the backup, that is `state.successor`."""
     news, protected = is_news(state, backup, foreign=foreign), safeguards.protected_volumes(state)
@@ -80,7 +90,8 @@ def _change_in_place(
     knows_all = not news and (foreign or loss is None or loss.index <= backup.index)
     gone = after_restore.deleted_disks(state, backup, knows_all=knows_all)
     shift = state.log_time - backup.log_time if foreign and backup.timers.measured else 0
-    found = declared.Backup(backup, gone, access, shift, news)
+    spared = spared_namespaces(state, backup, keep_access=access is None, foreign=foreign)
+    found = declared.Backup(backup, gone, access, shift, news, spared)
     state.upload.clear()
     if news:
         state.index = max(state.index, backup.index + 1)

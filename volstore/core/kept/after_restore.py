@@ -10,6 +10,9 @@ were taken at its word, a service would start on old data, or two hosts would wr
 | deleted | gone, or still in the bin |
 | replaced by another volume, or renamed | as it is now |
 | created | as it is now if it is in use, and otherwise kept, so that `volume restore` brings it back |
+
+The volumes of a namespace that was made again since the backup stay as they are, because the namespace may now belong
+to other people.
 """
 
 from __future__ import annotations
@@ -43,12 +46,16 @@ def disk_key(volume: Volume) -> DiskKey:
     return volume.plugin_id, volume.external_id
 
 
-def bring_back(state: State, backup: State, gone: set[DiskKey]) -> None:
-    """Register, define and drop the volumes as the table above says. `gone` is the result of `deleted_disks`."""
-    newer = [volume for volume in state.oldest_volumes() if backup.volume(volume.namespace, volume.id) is None]
+def bring_back(state: State, backup: State, gone: set[DiskKey], spared: set[str]) -> None:
+    """Register, define and drop the volumes as the table above says, except in the namespaces that are `spared`. `gone`
+    is the result of `deleted_disks`."""
+    ours = (volume for volume in state.oldest_volumes() if volume.namespace not in spared)
+    newer = [volume for volume in ours if backup.volume(volume.namespace, volume.id) is None]
     for volume in [row for row in newer if not is_needed(state, row) and not _is_renamed(state, backup, row, gone)]:
         drop(state, volume)
     for wanted in backup.oldest_volumes():
+        if wanted.namespace in spared:
+            continue
         present = state.volume(wanted.namespace, wanted.id)
         if present is None:
             _register_again(state, backup, wanted, gone)
