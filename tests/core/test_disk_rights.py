@@ -91,7 +91,7 @@ WAYS = {
     "delete when kept": ((*KEPT, DeregisterVolume(*OWN), ForgetKept(*OWN)), DeleteKept(*ALIAS, despite_snapshots=True)),
     "empty the bin": ((DeregisterVolume(*OWN), DeleteVolume(*ALIAS, despite_snapshots=True)), EmptyBin(*ALIAS)),
     "restore": ((*KEPT, DeregisterVolume(*OWN)), RestoreVolume(*ALIAS)),
-    "forget": (KEPT, ForgetKept(*ALIAS)),
+    "forget in the bin": ((DeregisterVolume(*OWN), DeleteVolume(*ALIAS, despite_snapshots=True)), ForgetKept(*ALIAS)),
     "delete a snapshot": ((), DeleteSnapshot("other", "p", SNAPSHOT)),
     "forget a snapshot": ((), ForgetSnapshot("other", "p", SNAPSHOT)),
 }

@@ -343,6 +343,11 @@ class State:
         """The disk's volumes in one namespace, by ID."""
         return self._volumes.on_disk_in(plugin_id, external_id, namespace)
 
+    def without_external_id(self, plugin_id: str, id: str) -> list[Volume]:
+        """The plugin's volumes that have this ID and no external ID, by namespace. No node agent mounts such a volume,
+        but a scheduler that follows Nomad takes the volume's ID for the name of its disk."""
+        return self._volumes.without_external_id(plugin_id, id)
+
     def sharing_disk(self, volume: Volume, most: int) -> list[Volume]:
         """Other volumes on the same disk (same plugin and external ID), by namespace and ID, at most `most`."""
         return self._volumes.sharing_disk(volume, most)

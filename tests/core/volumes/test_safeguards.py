@@ -5,8 +5,18 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.acl.access import do_as, hashed, put_policy, put_token
-from tests.core.machine import machine_with_plugin, node, put_managed_node, put_volumes, volume
+from tests.core.machine import (
+    allocation,
+    claim_volume,
+    machine_with_plugin,
+    node,
+    put_managed_node,
+    put_volumes,
+    volume,
+)
 from volstore.core.acl.rows import Caller
+from volstore.core.claims.allocation_commands import PutAllocations
+from volstore.core.claims.rows import WRITE
 from volstore.core.facts.commands import RegisterWithFacts, SetFacts
 from volstore.core.failover.commands import SetFailover
 from volstore.core.kept import making_room
@@ -72,6 +82,55 @@ def test_a_disk_is_free_for_others_once_its_owner_has_forgotten_it():
     machine.done(ForgetKept(*KEY))
     assert status_with(machine, RegisterVolumes((ALIAS,)), other=WRITES) == 200
     assert status_with(machine, RegisterVolumes((volume(),)), default=WRITES) == 403
+
+
+@AT_BOTH_LEVELS
+@pytest.mark.parametrize(("first", "second"), [("disk", ""), ("", "disk"), ("", "")])
+def test_a_volume_without_an_external_id_names_the_disk_that_has_its_id(level, first, second):
+    machine = site(level)
+    names = [
+        volume("disk", namespace=namespace, external_id=external_id, access_mode="single-node-writer")
+        for namespace, external_id in (("default", first), ("other", second))
+    ]
+    machine.done(RegisterVolumes(names[:1]))
+    machine = machine.restored()
+    assert status_with(machine, RegisterVolumes(names[1:]), other=MOUNTS) == (403 if level == LEVEL else 200)
+    assert status_with(machine, RegisterVolumes(names[1:]), other=WRITES, default=WRITES) == 200
+    statuses = []
+    for name in names:
+        machine.report(id := f"of-{name.namespace}")
+        machine.done(PutAllocations((allocation(id, namespace=name.namespace, node_id=id, job_id=id),)))
+        statuses.append(machine.do(claim_volume(name.namespace, "disk", id, WRITE)).status)
+    assert statuses == [200, 409 if level == LEVEL else 200]
+
+
+def test_the_id_of_a_deregistered_volume_without_an_external_id_is_free():
+    machine = site(external_id="")
+    machine.done(DeregisterVolume(*KEY))
+    assert status_with(machine, RegisterVolumes((replace(ALIAS, external_id="v"),)), other=WRITES) == 200
+
+
+def with_kept_alias():
+    machine = site()
+    machine.done(RegisterVolumes((ALIAS,)))
+    machine.done(DeregisterVolume("other", "alias"))
+    return machine
+
+
+def test_a_namespace_forgets_its_second_name_without_the_owner():
+    machine = with_kept_alias()
+    assert status_with(machine, ForgetKept("other", "alias"), default=WRITES) == 403
+    assert status_with(machine, ForgetKept("other", "alias"), other=WRITES) == 200
+    assert status_with(machine, RegisterVolumes((ALIAS,)), other=WRITES) == 403
+
+
+def test_a_second_name_is_restored_with_the_rights_that_its_register_needs():
+    machine, restore = with_kept_alias(), RestoreVolume("other", "alias")
+    machine.done(DeregisterVolume(*KEY))
+    assert status_with(machine, restore, other=MOUNTS) == 403
+    assert status_with(machine.restored(), restore, other=WRITES, default=WRITES) == 200
+    machine.done(ForgetKept(*KEY))
+    assert status_with(machine, restore, other=WRITES) == 200
 
 
 SECRET, PASSWORD = {"secrets": {"key": "k"}}, {"mount_options": MountOptions("cifs", ("password=p",))}

@@ -7,6 +7,8 @@ somewhere, in the modes of its last use. Only node agents report that.
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from volstore.core.attachments.claiming import rivals, words
 from volstore.core.attachments.rows import DETACHING, LEAVING, Attachment
 from volstore.core.backups.restored import cause, silent_host, unchecked
@@ -31,12 +33,22 @@ def check_disk(state: State, volume: Volume, allocation: Allocation, mode: int) 
                 return Refusal(409, f"volume max claim reached: {why}: {words(row)}", refusals.TAKEN)
         if refusal := _unlisted_refusal(state, volume, allocation, mode):
             return refusal
-    for other in state.sharing_disk_in_use(volume):
+    for other in _other_names_in_use(state, volume):
         if refusal := _other_name_refusal(state, other, volume, allocation, mode):
             return refusal
     if state.attachments.used or one_writer.has_automatic_disk(state, volume):
         return _second_writer_refusal(state, volume, allocation.node_id, mode)
     return None
+
+
+def _other_names_in_use(state: State, volume: Volume) -> list[Volume]:
+    """The other volumes of the disk that have claims. A volume without an external ID names the disk by its own ID."""
+    name = volume.external_id or volume.id
+    by_id = state.without_external_id(volume.plugin_id, name)
+    if not (by_id and state.has(levels.CLAIMS_COUNT_BY_DISK)):
+        return state.sharing_disk_in_use(volume)
+    others = [other for other in by_id if other.in_use and (other.namespace, other.id) != (volume.namespace, volume.id)]
+    return [*state.sharing_disk_in_use(replace(volume, external_id=name)), *others]
 
 
 def _second_writer_refusal(state: State, volume: Volume, node_id: str, mode: int) -> Refusal | None:

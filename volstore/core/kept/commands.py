@@ -19,8 +19,8 @@ from volstore.core.kept.rows import KeptVolume
 from volstore.core.lifecycle import guards
 from volstore.core.lifecycle.actions import creating, deleting, snapshots
 from volstore.core.lifecycle.commands import begins_time_in_bin
-from volstore.core.lifecycle.disks import lives, parameters
-from volstore.core.lifecycle.disks.lives import may_change_disk, may_write
+from volstore.core.lifecycle.disks import disk_rights, lives, parameters
+from volstore.core.lifecycle.disks.lives import having_a_say, may_change_disk, may_write
 from volstore.core.lifecycle.queue import operations, placement
 from volstore.core.lifecycle.rows import CallResult, Root, VolumeSnapshot, full_operation
 from volstore.core.quota import namespace_full
@@ -112,8 +112,24 @@ def _may_change(state: State, rights: Rights, command: AboutKept) -> bool:
     row = meant_by(state, command)
     if isinstance(row, Refusal):
         return may_write(rights, command.namespace)
-    namespaces = {row.namespace, *lives.having_a_say(state, *row.disk)}
-    return not lives.in_remade_namespace(state, row) and all(may_write(rights, name) for name in namespaces)
+    return _is_callers(state, rights, row) and all(may_write(rights, name) for name in having_a_say(state, *row.disk))
+
+
+def _is_callers(state: State, rights: Rights, row: KeptVolume) -> bool:
+    return not lives.in_remade_namespace(state, row) and may_write(rights, row.namespace)
+
+
+def _mere_name(state: State, command: AboutKept) -> KeptVolume | None:
+    """The kept volume, if restoring or forgetting it only adds or drops a name. For a volume in the bin, these commands
+    also decide that the disk isn't destroyed."""
+    row = meant_by(state, command)
+    return None if isinstance(row, Refusal) or row.in_bin or not state.has(levels.OWNERS_ALLOW_NAMES) else row
+
+
+def _may_forget(state: State, rights: Rights, command: ForgetKept) -> bool:
+    """A namespace may drop its own name for another namespace's disk, as it may deregister that name."""
+    row = _mere_name(state, command)
+    return _may_change(state, rights, command) if row is None else _is_callers(state, rights, row)
 
 
 def _may_restore(state: State, rights: Rights, command: RestoreVolume) -> bool:
@@ -121,7 +137,13 @@ def _may_restore(state: State, rights: Rights, command: RestoreVolume) -> bool:
     caller may never have known them."""
     row = meant_by(state, command)
     is_plain = isinstance(row, Refusal) or not has_secrets(state, row.volume)
-    return _may_change(state, rights, command) and (is_plain or rights.acl.allows(MOUNT, command.namespace))
+    if (name := _mere_name(state, command)) is None:
+        may = _may_change(state, rights, command)
+    else:  # A second name comes back with the same rights that its register would need now.
+        may = _is_callers(state, rights, name) and disk_rights.may_add_name(
+            state, rights.acl, name.namespace, *name.disk
+        )
+    return may and (is_plain or rights.acl.allows(MOUNT, command.namespace))
 
 
 def has_secrets(state: State, volume: Volume) -> bool:
@@ -234,7 +256,7 @@ Declaration(
     ForgetKept,
     apply=_forget,
     level=10,
-    may=_may_change,
+    may=_may_forget,
     cause=REQUEST,
     names=_names,
 )

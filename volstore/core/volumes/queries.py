@@ -320,17 +320,21 @@ def _merged(spans: list[Iterator[Key]]) -> Iterator[Key]:
 
 
 class Disks:
-    """The keys of volumes by their disk. A volume without an external ID shares its disk with no other."""
+    """The keys of volumes by their disk. A volume without an external ID shares its disk with no other, and is only
+    found by `without_external_id`."""
 
-    __slots__ = ("_in_use", "_keys")
+    __slots__ = ("_in_use", "_keys", "_without")
 
     def __init__(self) -> None:
         self._keys: dict[str, dict[str, Key | Ordered[Key]]] = {}
         """The keys by plugin ID and external ID. Most disks have one volume, whose key is stored without a list."""
         self._in_use: dict[tuple[str, str], set[Key]] = {}
+        self._without: dict[tuple[str, str], tuple[Key, ...]] = {}
+        """The volumes without an external ID, by plugin ID and their own ID. Each namespace has at most one."""
 
     def add(self, key: Key, volume: Volume) -> None:
         if not volume.external_id:
+            self._without[volume.plugin_id, volume.id] = (*self.without_external_id(volume.plugin_id, volume.id), key)
             return
         disks = self._keys.get(volume.plugin_id) or self._keys.setdefault(volume.plugin_id, {})
         there = disks.setdefault(volume.external_id, key)
@@ -343,6 +347,8 @@ class Disks:
 
     def remove(self, key: Key, volume: Volume) -> None:
         if not volume.external_id:
+            if others := tuple(other for other in self._without.pop((volume.plugin_id, volume.id)) if other != key):
+                self._without[volume.plugin_id, volume.id] = others
             return
         disks = self._keys[volume.plugin_id]
         there = disks[volume.external_id]
@@ -369,6 +375,9 @@ class Disks:
     def first(self, plugin_id: str, external_id: str) -> Key | None:
         there = self._keys.get(plugin_id, NOTHING).get(external_id)
         return next(iter(there)) if isinstance(there, Ordered) else there
+
+    def without_external_id(self, plugin_id: str, id: str) -> tuple[Key, ...]:
+        return self._without.get((plugin_id, id), ())
 
     def in_namespace(self, plugin_id: str, external_id: str, namespace: str) -> list[Key]:
         there = self._keys.get(plugin_id, NOTHING).get(external_id)

@@ -164,6 +164,10 @@ class Volumes:
     def on_disk_in(self, plugin_id: str, external_id: str, namespace: str) -> list[Volume]:
         return [self.table.rows[key] for key in self._index.disks.in_namespace(plugin_id, external_id, namespace)]
 
+    def without_external_id(self, plugin_id: str, id: str) -> list[Volume]:
+        keys = self._index.disks.without_external_id(plugin_id, id)
+        return [self.table.rows[key] for key in sorted(keys)] if keys else []
+
     def sharing_disk(self, volume: Volume, most: int) -> list[Volume]:
         """Other volumes on the same disk, by namespace and ID, at most `most`."""
         keys = self._index.disks.sharing(volume, most)

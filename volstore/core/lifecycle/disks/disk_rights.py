@@ -27,14 +27,22 @@ def other_owner(state: State, volume: Volume) -> str:
 
 
 def may_name(state: State, acl: Acl, given: Volume) -> bool:
-    """Whether the owner of a disk lets the ACL register it as a new volume, whose users could then mount the disk."""
-    disk = given.plugin_id, given.external_id
-    if disk not in state.lifecycle.disks.rows and state.first_on_disk(*disk) is None:
+    """Whether the owner of a disk lets the ACL register it as a new volume, whose users could then mount the disk. A
+    volume without an external ID names the disk by its own ID."""
+    disk = given.plugin_id, given.external_id or given.id
+    if not (disk in state.lifecycle.disks.rows or state.first_on_disk(*disk) or state.without_external_id(*disk)):
         return True  # Most registers name a new disk, and this is the quickest way to tell.
     if not state.has(levels.OWNERS_ALLOW_NAMES) or state.volume(given.namespace, given.id) is not None:
         return True
-    guardian = _guardian(state, *disk)
-    return guardian in ("", given.namespace) or acl.allows(WRITE_VOLUME, guardian)
+    return may_add_name(state, acl, given.namespace, *disk)
+
+
+def may_add_name(state: State, acl: Acl, namespace: str, plugin_id: str, external_id: str) -> bool:
+    """Whether the ACL may give the disk a further name in this namespace, in which it has the right to write."""
+    guardian = _guardian(state, plugin_id, external_id)
+    if not guardian and (by_id := state.without_external_id(plugin_id, external_id)):
+        guardian = min(by_id, key=attrgetter("create_index")).namespace
+    return guardian in ("", namespace) or acl.allows(WRITE_VOLUME, guardian)
 
 
 def _guardian(state: State, plugin_id: str, external_id: str) -> str:
