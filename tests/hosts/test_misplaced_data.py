@@ -130,4 +130,4 @@ def test_the_manual_updates_the_database_and_goes_back_to_the_earlier_tag(hosts,
     service.is_healthy()
     service.move(a if service.runs_on(b) else b)
     for host in hosts:
-        assert host.sh("docker ps -a --format '{{.Names}}'") == f"{service.name}\n"
+        assert host.sh("docker ps -a --format '{{.Names}}' | grep -v -- -kept-") == f"{service.name}\n"

@@ -30,8 +30,7 @@ def id_of(name):
 
 class ModelContainer:
     """Stands in for `Running`. A mount shows the volume db if its source ends with that name. Docker refuses the
-    verbs in `refuses` for this container. `exit_codes` are those of its ends that Docker still has events of.
-    `changes` is the output of `docker diff`."""
+    verbs in `refuses` for this container. `exit_codes` are those of its ends that Docker still has events of."""
 
     def __init__(self, host, name, mounts, image="pg", policy="no", labels=None, grace=None, is_removed=False):
         self._host, self.name, self.mounts, self.image = host, name, mounts, image
@@ -40,7 +39,6 @@ class ModelContainer:
         self.is_frozen = self.is_unkillable = False
         self.restarts = self.stop_seconds = 0
         self.health, self.finished, self.exit_codes, self.refuses = "healthy", 0, [], set()
-        self.changes = ""
         self.start()
 
     def start(self):
@@ -178,8 +176,6 @@ class ModelDocker:
                 await self._stop(named, " ".join(["stop", *rest[: -len(named)]]), seconds)
             case ["update", policy, _]:
                 named[0].policy = policy.removeprefix("--restart=")
-            case ["diff", _]:
-                return named[0].changes
             case ["rm", id]:
                 self._host.deeds.append(f"remove {self._containers.pop(id).name}")
             case ["rename", _, name]:

@@ -12,7 +12,7 @@ STANDBY = {"Kind": "queued"}
 
 def stopped(host, command, seconds=60, name="db.1"):
     """Leave the container that a turn with this command has run for so many seconds, or one that was made by hand."""
-    labels = {names.OPTIONS_LABEL: names.options_digest(command.split())} if command else {}
+    labels = {names.START_LABEL: "earlier"} if command else {}
     old = host.docker.run(name, BY_PATH, labels=labels)
     old.created -= seconds
     old.end()
@@ -20,25 +20,18 @@ def stopped(host, command, seconds=60, name="db.1"):
 
 
 @pytest.mark.parametrize(
-    ("earlier", "seconds", "changes", "deed"),
+    ("earlier", "seconds", "started_again", "deed"),
     [
-        (RUN, 60, "", "remove"),
-        (f"{RUN}:16", 60, "", "remove"),
-        (RUN, 60, "A /data\nC /etc\nC /run\nA /run/pg.pid\nC /var\nC /var/log\nA /var/log/pg\nD /setup", "remove"),
-        (RUN, 60, "C /usr\nC /usr/sbin\nA /usr/sbin/docker-init", "remove"),
-        ("", 1, "", "rename"),
-        (RUN.replace("/data", "/dta"), 60, "", "rename"),
-        (RUN, 60, "C /var\nC /var/lib\nA /var/lib/grafana\nA /var/lib/grafana/grafana.db", "rename"),
-        (RUN, 60, "C /etc\nC /etc/app.db", "rename"),
-        (RUN, 60, None, "rename"),
-        (RUN, -3600, "A /rows", "rename"),
-        (RUN, 1, "A /rows", "remove"),
+        (RUN, 1, 0, "remove"),
+        (RUN, 60, 0, "rename"),
+        ("", 1, 0, "rename"),
+        (RUN, -3600, 0, "rename"),
+        (RUN, 1, 1, "rename"),
     ],
 )
-def test_a_container_with_the_name_is_removed_only_if_it_has_no_data(host, earlier, seconds, changes, deed):
-    """Neither the files on the volume nor the owner's acceptance say what lies in the container."""
-    old = stopped(host, earlier, seconds)
-    old.changes, old.refuses = changes, {"diff"} if changes is None else set()
+def test_a_container_with_the_name_is_removed_only_if_it_has_ended_at_once(host, earlier, seconds, started_again, deed):
+    """After a power cut, podman shows the end of a container's run before its last start."""
+    stopped(host, earlier, seconds).started += started_again
     stopped(host, "", name="db-1")
     host.start(RUN, {"Accepted": ["empty"]})
     assert host.after("mount db") == [f"{deed} db.1", "start command"]
@@ -48,7 +41,7 @@ def test_a_later_turn_knows_the_container_of_this_turn_by_its_label(host):
     host.start(RUN)
     own = host.docker.run("pg", BY_PATH)
     own.name = "db.1"
-    host.wait(20)
+    host.wait(2)
     host.agent.take()
     host.agent.tell(Turn=1)
     assert host.after("release db") == ["mount db", "remove db.1", "start command"]
@@ -72,7 +65,7 @@ def test_a_job_frees_no_name_and_a_running_stranger_keeps_its_name(host, told, r
 
 @pytest.mark.parametrize("refuses", [{"rm"}, {"container"}, {"rm", "rename"}])
 def test_a_wreck_with_the_name_blocks_nothing(host, refuses):
-    old = stopped(host, RUN)
+    old = stopped(host, RUN, 1)
     old.refuses = refuses
     host.start(RUN)
     host.wait(3)

@@ -65,9 +65,8 @@ class Barrier:
         its container without a volume."""
         self.is_clear = False
         if self.members.is_labelled:
-            self._label = f"volstore.start={uuid.uuid4()}"
-            digest = names.options_digest(self._service.command)
-            options = [f"--label={self._label}", f"--label={names.OPTIONS_LABEL}={digest}"]
+            self._label = f"{names.START_LABEL}={uuid.uuid4()}"
+            options = [f"--label={self._label}", *["--cgroups=enabled"] * clients.detaches_in_own_cgroup(command)]
             options += [f"--name={self._name}"] if self._name not in ("", clients.name_in(command)) else []
             command = clients.with_option(command, *options)
         self.members.note_clients([tuple(command)] if clients.before_image(command) else [])

@@ -61,12 +61,20 @@ def without_unsafe_policy(command: Sequence[str], volumes: Collection[str]) -> S
     """Return the command, with the restart policy of a `docker run` or `podman run` turned off if it is unsafe.
 
     Without --name, each turn makes a further container, and the engine would bring the earlier ones back beside it.
-    A container that names its volume would come back even on a standby, where the service's path is blocked.
+    A container that names its volume would come back even on a standby, where the service's path is blocked. An old
+    podman can't take the policy from an earlier turn's container, which its unit podman-restart would then start.
     """
-    options = " ".join(before_image(command))
-    if not _POLICY.search(options) or (name_in(command) and not volume_named_in(command, volumes)):
+    policy = _POLICY.search(" ".join(before_image(command)))
+    is_lasting = policy and policy[1] != "on-failure" and Path(command[0]).name == "podman"
+    if not policy or (name_in(command) and not volume_named_in(command, volumes) and not is_lasting):
         return command
     return with_option(command, "--restart=no")
+
+
+def detaches_in_own_cgroup(command: Sequence[str]) -> bool:
+    """Return whether a `podman run` would leave its container in the command's cgroup, which ends with the command."""
+    is_detached = any(re.fullmatch("-[itPq]*d[itPq]*|--detach(=true)?", word) for word in before_image(command))
+    return is_detached and "split" in _values_of(command, "--cgroups")
 
 
 def doubts_about(service: Service) -> Iterator[str]:

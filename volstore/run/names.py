@@ -1,60 +1,35 @@
 """Frees the name of a service's `docker run`, which a stopped container would otherwise keep taken for ever.
 
 So the command needs no --rm, which deletes the data if a slip in -v has put it into an unnamed volume or into the
-container itself. Nothing here deletes a volume, and a container is removed only if its engine shows no data inside.
+container itself. Nothing here deletes a volume, and a container is removed only if it has ended at once.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import hashlib
-import json
 import re
 import uuid
 from collections.abc import Sequence
-from pathlib import Path
 
 from volstore.cli_common.output import complain
-from volstore.linux.engines.containers import Container
+from volstore.linux.engines import containers
+from volstore.linux.engines.containers import PODMAN, Container
 from volstore.linux.process.workload import ExitError
 from volstore.run import clients
 from volstore.run.engines import Engines
 from volstore.run.facts import Facts
-from volstore.run.placement import FILLING_SECONDS, is_scratch
 
-OPTIONS_LABEL = "volstore.options"
-_TRIES, _AGAIN_SECONDS = 5, 0.5
-_ENGINES_FILES = "/etc/mtab", "/sbin/docker-init", "/usr/sbin/docker-init"
-"""An engine puts these into a container without listing them among its mounts."""
+START_LABEL = "volstore.start"
+_TRIES, _AGAIN_SECONDS, _BRIEF_SECONDS = 5, 0.5, 10.0
 
 
-def options_digest(command: Sequence[str]) -> str:
-    """Return the value of OPTIONS_LABEL. The image is left out, so that an update doesn't change the value."""
-    return hashlib.sha256(json.dumps(list(clients.before_image(command))).encode()).hexdigest()[:16]
-
-
-def has_data_inside(each: Facts, changes: str) -> bool:
-    """Return whether a container may have written data into its own layer. `changes` is the output of `diff`, which
-    also lists the folders above each change, and the mount points that the engine has made."""
-    changed = {Path(path) for path in re.findall(r"^[AC] (/.*)", changes, re.MULTILINE)}
-    points = set(map(Path, (*_ENGINES_FILES, *each.declared, *(mount["Destination"] for mount in each.mounts))))
-    above = {folder for path in changed | points for folder in path.parents}
-    return not all(is_scratch(str(path)) for path in changed - points - above)
-
-
-async def _is_dispensable(engines: Engines, each: Facts, command: Sequence[str]) -> bool:
-    """Return whether a stopped container is that of an earlier turn, and has no data inside. With other options than
-    the command's, it may have had the slip that the owner has mended since. A container that has ended at once is no
+def _is_dispensable(each: Facts) -> bool:
+    """Return whether a stopped container is that of an earlier turn, and has ended at once. Such a container is no
     loss, and a service that keeps failing would leave thousands of those."""
-    if each.labels.get(OPTIONS_LABEL) != options_digest(command):
-        return False
-    if each.started <= 0 or 0 <= each.finished - each.created < FILLING_SECONDS:
-        return True
-    try:
-        return not has_data_inside(each, await engines.ask(each.container.engine, "diff", each.container.id))
-    except OSError:  # A container that can't be searched is kept.
-        return False
+    # After a power cut, podman still shows the end of the run before the last start.
+    is_brief = each.started <= each.finished and 0 <= each.finished - each.created < _BRIEF_SECONDS
+    return START_LABEL in each.labels and (each.started <= 0 or is_brief)
 
 
 async def bearer_of(engines: Engines, name: str, *options: str) -> Container | None:
@@ -72,9 +47,14 @@ async def free_name(engines: Engines, command: Sequence[str]) -> str:
             return name
         described = await engines.inspect([old])
         if any(each.is_alive for each in described):
-            return name  # It is somebody else's, so the start fails. A standby has said so beforehand.
+            if engine != PODMAN or tried or any(each.container == old for each in containers.every()):
+                return name  # It is somebody else's, so the start fails. A standby has said so beforehand.
+            # If its conmon was killed too, podman calls it running until a stop, which fails for lack of an exit code.
+            with contextlib.suppress(ExitError):
+                await engines.ask(engine, "stop", "--time=0", old.id)
+            continue
         await asyncio.sleep(_AGAIN_SECONDS if tried else 0)
-        if described and await _is_dispensable(engines, described[0], command):
+        if described and _is_dispensable(described[0]):
             with contextlib.suppress(ExitError):  # A container that can't be removed can still be renamed.
                 await engines.ask(engine, "rm", old.id)
                 return name
@@ -82,6 +62,7 @@ async def free_name(engines: Engines, command: Sequence[str]) -> str:
         complain(f"volstore run: renaming the stopped container {name} to {kept}; remove it once it has no use")
         with contextlib.suppress(ExitError):  # podman fails for a wreck although it renames it, so the list decides.
             await engines.ask(engine, "rename", old.id, kept)
+            return name
     other = f"{name}-{uuid.uuid4().hex[:12]}"
     complain(f"Warning: a damaged container keeps the name {name}, so the service's container is called {other}")
     return other

@@ -1,0 +1,37 @@
+"""The container of an earlier turn neither keeps a service from starting, nor is it removed with its data."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.hosts.lab import until
+from tests.hosts.services import hosts, service
+
+__all__ = ["hosts", "service"]
+
+
+def podman_run(host, service, options):
+    host.sh("podman image exists app:1 || docker save app:1 | podman load")
+    image = "docker.io/library/app:1"
+    return f"podman run --name db --network none --stop-timeout 1 {options} -v {service.path}:/data {image}"
+
+
+@pytest.mark.parametrize("options", ["", pytest.param("-d", marks=pytest.mark.nightly)])
+def test_podman_starts_again_although_it_calls_the_killed_container_running(hosts, service, options):
+    a, _ = hosts
+    service.install(podman_run(a, service, f"--cgroups=split {options}"), on=[a])
+    assert len(service.starts()) == 1
+    assert a.sh("podman exec db echo alive") == "alive\n"
+    a.sh(f"systemctl kill --kill-whom=main -s KILL {service.unit}")
+    until(lambda: len(service.starts()) == 2 and service.runs_on(a), "the service runs again", 40)
+
+
+@pytest.mark.nightly
+def test_a_container_of_podman_that_has_restarted_at_once_is_kept_after_a_power_cut(hosts, service):
+    a, _ = hosts
+    program = "sh -c '[ -e /once ] || { touch /once; [ -e /data/starts ] || exit 1; }; exec serve'"
+    service.install(f"{podman_run(a, service, '-d --restart on-failure')} {program}", on=[a])
+    first = a.sh("podman exec db sh -c 'echo 500 > /rows'; podman ps -q").strip()
+    a.boot()
+    until(lambda: len(service.starts()) == 2, "the service runs again")
+    assert a.sh(f"podman cp {first}:/rows - | tar xO") == "500\n"
