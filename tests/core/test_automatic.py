@@ -13,7 +13,6 @@ from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import READ, WRITE
 from volstore.core.failover.commands import SetFailover
-from volstore.core.failover.fencing import is_spared
 from volstore.core.failover.host_commands import ReportAgent
 from volstore.core.failover.rules import is_automatic
 from volstore.core.nodes.commands import SetNodeStatus
@@ -88,4 +87,4 @@ def test_a_restore_names_the_writers_of_a_volume_that_it_makes_automatic_and_kee
     machine.done(ReportAgent("a", "stopped"))
     restore(machine, backup)
     assert "several-writers" in problems(machine)
-    assert is_spared(machine.state, "a")
+    assert machine.state.failover.agent_is_stopped("a")

@@ -390,3 +390,17 @@ def test_a_fenced_host_counts_as_a_writer_until_its_disk_is_detached(mode):
     machine.done(ClaimVolume("default", "w", "a", WRITE))
     machine.done(FenceNode("a", True, force=True))
     assert "one node at a time" in machine.do(ClaimVolume("default", "w", "b", WRITE)).text
+
+
+@pytest.mark.parametrize(
+    ("level", "agent", "needs_force"),
+    [(15, STOPPED, True), (15, BROKEN, True), (15, SHUT_DOWN, False), (14, STOPPED, False)],
+)
+def test_a_fence_by_hand_needs_force_if_only_the_node_agent_has_stopped(level, agent, needs_force):
+    machine = fleet(level=level)
+    for command in (ReportAgent("a", agent), DOWN):
+        machine.done(command)
+    assert machine.do(FenceNode("a", True)).status == (409 if needs_force else 200)
+    assert machine.state.attachments.host("a").fenced is not needs_force
+    machine.done(FenceNode("a", True, force=True))
+    machine.done(FenceNode("a", True, "as node replace repeats it"))

@@ -23,7 +23,7 @@ from volstore.api.health.views import ProblemView, problem_view
 from volstore.api.standbys import StandbyView, standby_view
 from volstore.api.volumes import began_empty
 from volstore.api.volumes.endpoints import MISSING_ID
-from volstore.core.attachments.problems import STANDBYS_BLOCKED, of_queue
+from volstore.core.attachments.problems import STANDBYS_BLOCKED, is_lost, of_queue
 from volstore.core.classes.rows import AUTOMATIC, MANUAL
 from volstore.core.problem import Problem
 from volstore.core.rules import short
@@ -36,7 +36,7 @@ from volstore.core.standbys.states import desired_state
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.rows import Key
-from volstore.core.wording import fence_advice, node_name, users_behind
+from volstore.core.wording import absence, fence_advice, node_name, obstacle_of, users_behind
 from volstore.http import toolkit as http
 from volstore.protocol.service_states import MAINTENANCE, RUNNING, STOPPED
 from volstore.protocol.volume_users import users_in_words
@@ -46,7 +46,8 @@ class ServiceView(View):
     """A service that `volstore run` runs. `VolumeID` is its first volume, which names its queue.
 
     `DesiredState` is what the owner has set: running, stopped or maintenance. `WaitsFor` says why that isn't reached
-    yet, or is empty. `State` is running, starting, failing, down, stopping, stopped or maintenance.
+    yet, or is empty. `State` is running, starting, failing, down, stopping, stopped or maintenance. It is
+    unknown while the holder's node agent is stopped, because the service may go on without the node agent.
 
     `Holder` names the service on its present host, as in "service postgresql", and is empty if that isn't known.
     `Standbys` is the queue, including the holder.
@@ -73,6 +74,8 @@ _ORDER = Order(lambda key: key, ".".join, lambda token: token.partition(".")[::2
 def _state_of(state: State, queue: list[Standby], problems: list[Problem]) -> str:
     kinds = {problem.kind for problem in problems}
     holders = [state.node(standby.node_id) for standby in queue if standby.state == HOLDING]
+    if any(node and is_lost(state, node.id) and state.failover.agent_is_stopped(node.id) for node in holders):
+        return "unknown"
     # A queue that was made before level 10 reports no problems of its service, so the holder's node is checked too.
     if kinds & {SERVICE_DOWN, STANDBYS_BLOCKED} or any(node is None or node.status == "down" for node in holders):
         return "down"
@@ -95,7 +98,7 @@ def _waits_for(state: State, key: Key, desired: str) -> str:
         return _why_no_holder(state, key)
     host, inventory, node = node_name(state, holder.node_id), inventory_of(holder), state.node(holder.node_id)
     if node is None or node.status == "down":
-        return f"node {host} has the service, and is down"
+        return f"node {host} has the service, and {absence(state, holder.node_id)}"
     if (RUNNING if inventory is None else inventory.state) != desired:
         return f"volstore run on node {host} hasn't confirmed the new state"
     unready = standing_of(holder).unready if desired == RUNNING else ""
@@ -111,7 +114,7 @@ def _why_no_holder(state: State, key: Key) -> str:
     if not rows:
         return "no host runs the service's unit: repeat its volstore service install on its hosts"
     if all(row.obstacle for row in rows):
-        whys = "; ".join(f"{node_name(state, row.node_id)}: {row.obstacle}" for row in rows[:3])
+        whys = "; ".join(f"{node_name(state, row.node_id)}: {obstacle_of(state, row)}" for row in rows[:3])
         return f"no standby can take the volumes ({whys})"
     return _still_there(state, nodes[0]) if (nodes := in_the_way_of(state, key)) else "no host has the volumes yet"
 
@@ -130,9 +133,10 @@ def service_view(state: State, servers: Sequence[http.ServerView], key: Key) -> 
     waits_for = _waits_for(state, key, desired := desired_state(state, key))
     if desired == STOPPED:
         condition = "stopping" if waits_for else STOPPED
-    elif desired == MAINTENANCE and condition != "down":
+    elif desired == MAINTENANCE and condition not in ("down", "unknown"):
         condition = MAINTENANCE
-    risk = why_no_failover(state, key) if condition in (RUNNING, MAINTENANCE) else f"it is {condition}"
+    idle = "its host's node agent is stopped" if condition == "unknown" else f"it is {condition}"
+    risk = why_no_failover(state, key) if condition in (RUNNING, MAINTENANCE) else idle
     return ServiceView(
         desired_state=desired,
         failover=AUTOMATIC if manual_volume(state, key) is None else MANUAL,

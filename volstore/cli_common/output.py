@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 
 NONE = "<none>"
-_BAD = ("false", "failed", "down", "lost", "left")
+_BAD = ("false", "failed", "down", "lost", "left", "agent stopped")
 
 
 class Failed(click.ClickException):

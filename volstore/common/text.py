@@ -12,7 +12,7 @@ from typing import Any
 
 _HOST = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9._-]*[A-Za-z0-9_])?", re.ASCII)
 _ADDRESS = re.compile(r"(?:\[(?P<six>[0-9A-Fa-f:.]+(?:%[\w.-]+)?)\]|(?P<host>[^\[\]:]*)):(?P<port>\d{1,5})", re.ASCII)
-_NODE_ID = r"\([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}, (up|down)\)"
+_NODE_ID = r"\([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}, (up|down|agent stopped)\)"
 _ESCAPES = {'"': '\\"', "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t"}
 BYTE_ORDER_MARK = "\ufeff"
 _AROUND_A_TOKEN = " \t\r\n\v\f\xa0\u200b\ufeff\udcff\udcfe"

@@ -18,6 +18,7 @@ from volstore.core.claims.rows import Allocation, Claim
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.nodes.rows import Node
 from volstore.core.rules import id_refusal
+from volstore.core.standbys.rows import Standby
 from volstore.core.standbys.states import service_command
 from volstore.core.state import State
 from volstore.core.volumes.rows import Topology
@@ -50,7 +51,7 @@ _MOVING = re.compile(r"\bnode (\S+) gets it (attached|detached)")
 _HAS = re.compile(r"\bnode (\S+) has it for allocation ([\w-]+(?:, [\w-]+)*)")
 _FULL = re.compile(r"has the (\d+) volumes that (\S+) takes there")
 _TOPOLOGY = re.compile(r"volume (\S+) can't be reached from node (\S+): its topology")
-_NODE = re.compile(r"(?<!volstore )\bnode (\S+)(?!\S| \((?:up|down)\))")
+_NODE = re.compile(r"(?<!volstore )\bnode (\S+)(?!\S| \((?:up|down|agent stopped)\))")
 _NO_PLUGIN = re.compile(r"no CSI plugin named: (\S+) could be found")
 _NO_CONTROLLERS = re.compile(r"no healthy controllers for CSI plugin: (\S+)$")
 _HEARD = "a fence says that the host is off. Drain it, or repeat with force"
@@ -117,13 +118,29 @@ def node_argument(state: State, id: str) -> str:
     return name if is_clear else id
 
 
+def absence(state: State, id: str) -> str:
+    """Return what a sentence says about a node that has the status down. Its host may be running all the same."""
+    return "has a stopped node agent" if state.failover.agent_is_stopped(id) else "is down"
+
+
+def obstacle_of(state: State, row: Standby) -> str:
+    """Return a standby's obstacle, whose stored text doesn't tell a stopped node agent from a dead host."""
+    return f"its node {absence(state, row.node_id)}" if row.obstacle == "its node is down" else row.obstacle
+
+
+def fence_command(state: State, id: str) -> str:
+    """Return the command that fences a node that has the status down."""
+    verb = "node fence --force" if state.failover.agent_is_stopped(id) else "node fence"
+    return command_line(verb, node_argument(state, id))
+
+
 def fence_advice(state: State, id: str, joint: str = ", or, ") -> str:
     """Return the end of a sentence that suggests a fence by hand, or "" unless the node is down and can be fenced.
     Fencing a node that is up would give its disks a second writer."""
     node, host = state.node(id), state.attachments.host(id)
     if node is None or node.status != "down" or host is None or host.fenced:
         return ""
-    return f"{joint}if that host is off for good: {command_line('node fence', node_argument(state, id))}"
+    return f"{joint}if that host is off for good: {fence_command(state, id)}"
 
 
 def without_fence_advice(state: State, text: str, node_ids: Iterable[str]) -> str:
@@ -227,7 +244,8 @@ def _how_to_free(state: State, allocation: Allocation, users: list[User], *, unm
     would take the volume away from a running user."""
     node = state.node(allocation.node_id)
     if node is not None and node.status == "down":
-        return f"that host is down: start it again{fence_advice(state, node.id)}"
+        start = "start its agent" if state.failover.agent_is_stopped(node.id) else "start it again"
+        return f"that host {absence(state, node.id)}: {start}{fence_advice(state, node.id)}"
     if unmounting:
         return phrases.BEING_UNMOUNTED
     if allocation.desired_status == "stop":
@@ -256,7 +274,8 @@ def _with_names(state: State, text: str) -> str:
         if node.id in mentioned:
             return f"node {name}{rest}"
         mentioned.add(node.id)
-        facts = ("" if name == node.id else f"{node.id}, ") + ("down" if node.status == "down" else "up")
+        silent = "agent stopped" if state.failover.agent_is_stopped(node.id) else "down"
+        facts = ("" if name == node.id else f"{node.id}, ") + (silent if node.status == "down" else "up")
         return f"node {name} ({facts}){rest}"
 
     return _NODE.sub(named, text)

@@ -26,6 +26,8 @@ STILL_ATTACHING = "the volume is attaching"
 
 # What a node agent tells a `volstore run` that the servers may yet refuse.
 
+AGENT_STOPPED = "agent stopped"
+"""This is the `StatusDescription` of a node that has the status down only because its node agent has stopped."""
 NOT_ANSWERED = "no server has answered yet"
 
 # The obstacle of a standby that has reported no images yet, while the service has replaced some.

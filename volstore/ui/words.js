@@ -51,14 +51,20 @@ export function whyNot(health) {
     : 'its plugin has no controller'
 }
 
+/** @typedef {{Status: string, StatusDescription: string}} NodeStatus */
+
+/** Whether a node has the status down only because its node agent has stopped. @param {NodeStatus} node */
+export const hasStoppedAgent = (node) => node.StatusDescription === 'agent stopped'
+
 /**
  * A plugin on one node. The last report of a node that is down means nothing.
- * @param {import('./answers.js').FingerprintView} instance @param {boolean} down @returns {State}
+ * @param {import('./answers.js').FingerprintView} instance @param {NodeStatus} [node] @returns {State}
  */
-export const instanceState = ({ Healthy: healthy, HealthDescription: why }, down) =>
-  healthy && !down
-    ? { tone: 'ok', word: 'Healthy' }
-    : { tone: 'bad', word: 'Unhealthy', why: down ? 'its node is down' : why }
+export function instanceState({ Healthy: healthy, HealthDescription: why }, node) {
+  if (node?.Status === 'down') why = hasStoppedAgent(node) ? 'its node agent is stopped' : 'its node is down'
+  else if (healthy) return { tone: 'ok', word: 'Healthy' }
+  return { tone: 'bad', word: 'Unhealthy', why }
+}
 
 /**
  * @param {Health} health @param {number} readers @param {number} writers @param {number} releasing

@@ -8,18 +8,23 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.core.failover import fleet
 from tests.core.replicas import troubles
 from tests.core.replicas.cluster import KEY
 from tests.problems import seen
+from volstore.api import services
 from volstore.api.common.views import encode
 from volstore.api.health import checks, dead_hosts
 from volstore.api.health.report import health_view
 from volstore.api.health.server_hosts import FEW_SERVERS
+from volstore.api.nodes.views import why_down
 from volstore.api.operator.health import NO_LEADER, SERVER
 from volstore.cli.operator import problems as printing
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.backups.commands import NoteRecovery
 from volstore.core.failover.commands import SetFailover
+from volstore.core.failover.host_commands import ReportAgent
+from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.problem import KINDS, Problem
 from volstore.server.notify import notifier
 from volstore.server.notify.deciding import News
@@ -131,3 +136,16 @@ def test_a_silent_server_has_no_second_cure_in_the_notice_about_the_majority(rea
     for text in read(state, SILENT, notice)[:2]:
         assert notice.text in text
         assert notice.cure not in text
+
+
+@pytest.mark.parametrize("agent", ["stopped", "broken"])
+@pytest.mark.parametrize("make", [troubles.dead_holder, troubles.taken_over, fleet])
+def test_a_host_whose_node_agent_has_stopped_is_never_called_down(read, make, agent):
+    state = after(make, SetFailover(*KEY, "manual"), ReportAgent("a", agent), SetNodeStatus("a", "down")).state
+    of_volume = dead_hosts.with_cures(state, list(checks.of_volume(seen(state), state.volume(*KEY))))
+    for text in (" ".join(f"{one.text} {one.cure}" for one in of_volume), *read(state)):
+        assert "systemctl start volstore-node" in text
+        assert not re.search(r"(?<!-)\bdown\b|node fence (?!--force)", text), text
+    for key in services.service_keys(state):
+        assert not re.search(r"(?<!-)\bdown\b", encode(services.service_view(state, [], key)).decode())
+    assert why_down(state, state.node("a")) == "agent stopped"

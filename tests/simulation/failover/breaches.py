@@ -61,7 +61,7 @@ BREACHES = {
     "the quorum doesn't count": ("quorum", _returning(planning, "quorum_brake", "")),
     "any number in a row": ("in a row", _returning(brakes, "many_switched_off", "")),
     "no time to boot": ("booting", _returning(brakes, "may_be_booting", "")),
-    "a stopped agent is a dead host": ("stopped in order", _returning(fencing, "is_spared", False)),
+    "a stopped agent is a dead host": ("stopped in order", _returning(Failover, "agent_is_stopped", False)),
     "a late answer counts": ("late answer", _returning(fencing, "outdated", ""), _BY_FORCE),
     "a host gets work during its fence": ("work during a fence", _returning(Failover, "under_way", False)),
     "a fence ends while a program may run": ("off after its fence", (Fence, "open_until", property(lambda fence: 0))),

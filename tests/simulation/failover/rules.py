@@ -113,6 +113,7 @@ class Rules:
             case ReviewFence() if (fence := state.failover.fences.get(command.id)).ended:
                 self._ended(self.world.hosts[fence.node_id])
             case FenceNode():
+                self._demand(command.reason != "in haste", f"stopped in order: {command.node_id} is fenced by hand")
                 self._off.pop(command.node_id, None)
 
     def _left(self, command, volume, host, user):

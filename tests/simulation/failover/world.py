@@ -27,6 +27,7 @@ from volstore.core.legacy.commands import PutFenceDevice
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.standbys.rows import Standing
 from volstore.core.standbys.standing import ReportStanding
+from volstore.core.store import levels
 
 SETTLING, FAULTY, QUIET = 15.0, 400.0, 250.0
 """Seconds before, with and after the faults."""
@@ -370,10 +371,15 @@ class World:
             self.later(seconds, resume, host.server)
 
     def _operators_word(self, host):
-        """A fence of a host that is truly off, or a wrong "down"."""
+        """A fence of a host that is truly off, or a wrong "down". A hasty operator also takes a stopped node agent for
+        a dead host, but adds force only if the host is off."""
+        is_stopped = self.state.failover.agent_is_stopped(host.name)
+        is_guarded = is_stopped and self.state.has(levels.STOPPED_AGENTS_ARE_NO_DEAD_HOSTS)
         if host.powered:
             self.operator(SetNodeStatus(host.name, "down"))
-        elif self.operator(FenceNode(host.name, True, "by hand")):
+            if is_guarded and self.state.failover.agent_is_stopped(host.name):
+                self.operator(FenceNode(host.name, True, "in haste"))
+        elif self.operator(FenceNode(host.name, True, "by hand", force=is_guarded)):
             self.later(30, self._insist, FenceNode(host.name, False))
 
     def _insist(self, command):

@@ -30,7 +30,7 @@ from volstore.core.usage.storages import (
     storages,
     takers,
 )
-from volstore.core.wording import node_name
+from volstore.core.wording import absence, node_name
 from volstore.http import toolkit as http
 from volstore.metrics import gauge, gauges
 
@@ -185,7 +185,7 @@ def _why_stale(state: State, storage: Storage) -> str:
         return "" if said.report.limits else "its plugin can't measure it"
     node = state.node(said.node_id)
     if storage.node_id and node is not None and node.status == "down":
-        return "its node is down"
+        return f"its node {absence(state, node.id)}"
     return "no node reports it"
 
 

@@ -70,7 +70,7 @@ def _device(state: State, device: FenceDevice) -> work.FenceDevice:
         options=device.options,
         program=device.program,
         revision=device.revision,
-        watched=fencing.is_spared(state, device.node_id),
+        watched=state.failover.agent_is_stopped(device.node_id),
     )
 
 

@@ -13,13 +13,20 @@ from typing import NamedTuple
 from volstore.api.health.server_hosts import FEW_SERVERS
 from volstore.api.operator.health import NO_LEADER, SERVER, silent_server
 from volstore.common.text import command_line
-from volstore.core.attachments.problems import NODE_OFF, NODE_SILENT, PLUGIN_UNHEALTHY, STANDBYS_BLOCKED, fence_helps
+from volstore.core.attachments.problems import (
+    NODE_OFF,
+    NODE_SILENT,
+    PLUGIN_UNHEALTHY,
+    STANDBYS_BLOCKED,
+    fence_helps,
+    is_lost,
+)
 from volstore.core.backups.restored import unchecked
 from volstore.core.problem import KINDS, Problem
 from volstore.core.standbys.problems import NO_STANDBY
 from volstore.core.standbys.rows import HOLDING
 from volstore.core.state import State
-from volstore.core.wording import node_argument, node_name, without_fence_advice
+from volstore.core.wording import fence_command, node_argument, node_name, without_fence_advice
 
 _MOST_REPLACED = 3
 """If more hosts than this are down, each host's cure names only that host."""
@@ -102,8 +109,15 @@ def _word(state: State, host: Host) -> str:
 
 def _cure(state: State, hosts: Sequence[Host], idle: set[Host]) -> str:
     """The `idle` hosts keep nothing, and only their silence is a problem."""
-    names = " and ".join(host.name for host in hosts)
-    sentences = [f"Start {names} again, or volstore's units there."]
+    stopped = [host for host in hosts if is_lost(state, host.node_id) and state.failover.agent_is_stopped(host.node_id)]
+    sentences = [
+        f"Run `systemctl start volstore-node` on {host.name}. Only if that host has gone off since, make sure that it "
+        f"is off, and run `{fence_command(state, host.node_id)}`."
+        for host in stopped
+    ]
+    if not (hosts := [host for host in hosts if host not in stopped]):
+        return " ".join(sentences)
+    sentences.append(f"Start {' and '.join(host.name for host in hosts)} again, or volstore's units there.")
     for host in hosts:
         word, lead = _word(state, host), f"If {host.name} shall stay off for a while"
         if host.node_id and fence_helps(state, host.node_id):

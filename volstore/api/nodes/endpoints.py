@@ -125,7 +125,7 @@ NODES = Resource[Node](
     rows=lambda state: state.node_rows,
     id=attrgetter("id"),
     right=READS_NODES,
-    view=lambda state, node: views.node_view(node),
+    view=lambda state, node: replace(views.node_view(node), status_description=views.why_down(state, node)),
     schema=views.NODE,
     missing_id=_MISSING,
     not_found="node not found",
@@ -166,6 +166,7 @@ def list_nodes(
 
     def item(state: State, node: Node) -> views.NodeItem:
         shown = views.node_item(node, os=os, resources=resources)
+        shown = replace(shown, status_description=views.why_down(state, node))
         return replace(shown, storage=views.storage_view(state, node)) if storage else shown
 
     return Watched(

@@ -19,6 +19,7 @@ from volstore.bexpr import schema as filter_schema
 from volstore.core.nodes.rows import Drain, Fingerprint, LastDrain, Node, ReportedNode, SeenVolume, full, reported
 from volstore.core.state import State
 from volstore.core.volumes.rows import Topology
+from volstore.protocol.phrases import AGENT_STOPPED
 
 TopologyView = dict[str, Any]
 """A topology is shown as it was given: either as `{"Segments": {…}}`, or as a flat map."""
@@ -196,6 +197,11 @@ _RESOURCES: dict[str, dict[str, Any]] = {"Cpu": {"CpuShares": 0}, "Memory": {"Me
 VERSIONS = ("nomad.version", "volstore.version")
 """These attributes hold the version of the program that reports the node."""
 OS = "os.name"
+
+
+def why_down(state: State, node: Node) -> str:
+    """Return the node's `StatusDescription`. Its `Status` stays down, which is all that Nomad's clients know."""
+    return AGENT_STOPPED if node.status == "down" and state.failover.agent_is_stopped(node.id) else ""
 
 
 def node_item(node: Node, *, os: bool = False, resources: bool = False) -> NodeItem:

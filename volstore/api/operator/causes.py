@@ -14,7 +14,7 @@ from msgspec.structs import asdict, replace
 from volstore.api.common.views import View
 from volstore.api.health import dead_hosts
 from volstore.api.health.views import problem_view
-from volstore.core.attachments.problems import PLUGIN_UNHEALTHY
+from volstore.core.attachments.problems import PLUGIN_UNHEALTHY, is_lost
 from volstore.core.problem import NOTICE, PROBLEM, Problem
 from volstore.core.replicas.access import damage
 from volstore.core.replicas.problems import NO_COPY, ONE_COPY
@@ -50,6 +50,8 @@ def causes_of(state: State, problems: Sequence[Problem]) -> list[CauseView]:
     others, causes = [position for position in range(len(problems)) if position not in explained], []
     for host, effects in hosts.items():
         text = f"host {host.name} is down" if host.node_id else f"server {host.name} does not answer"
+        if state.failover.agent_is_stopped(host.node_id) and is_lost(state, host.node_id):
+            text = f"the node agent of host {host.name} is stopped, and the host's services may still run"
         heading = _heading(HOST_DOWN, f"{HOST_DOWN}/{host.name}", text, host.node_id, problems, effects)
         causes.append(replace(heading, cure=cures.get(host, "")))
     # A target that is away or full fails the backup of every volume.

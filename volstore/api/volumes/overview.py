@@ -35,7 +35,7 @@ from volstore.core.usage.board import Board, Usage
 from volstore.core.usage.storage_board import StorageBoard
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
-from volstore.core.wording import holder_words, host_name, users_behind
+from volstore.core.wording import absence, holder_words, host_name, users_behind
 from volstore.http import toolkit as http
 from volstore.protocol.plugin_properties import INCONSISTENT
 from volstore.protocol.volume_users import HOLD_SUFFIX, count_users, listed
@@ -193,10 +193,10 @@ def why_stuck(state: State, volume: Volume) -> str:
         return "it has no usable copy"
     for node_id in chain(state.claimed_nodes(volume) if volume.in_use else (), (row.node_id for row in attachments)):
         if is_lost(state, node_id) and fence_frees(state, (volume.namespace, volume.id), node_id):
-            return f"{host_name(state, node_id)} is down and keeps it"
+            return f"{host_name(state, node_id)} {absence(state, node_id)} and keeps it"
     home = state.node(_home_of(state, volume))
     if home is not None and home.status == "down":
-        return f"{host_name(state, home.id)}, which has its disk, is down"
+        return f"{host_name(state, home.id)}, which has its disk, {absence(state, home.id)}"
     return next((f"it doesn't leave {host_name(state, row.node_id)}" for row in attachments if is_stuck(row)), "")
 
 

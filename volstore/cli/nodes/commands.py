@@ -28,6 +28,7 @@ from volstore.cli_common.output import Failed, Form, echo, failing, fields, only
 from volstore.cli_common.paging import Paging, list_options
 from volstore.cli_common.short_ids import matching_nodes
 from volstore.client import SyncClient, segment
+from volstore.protocol.phrases import AGENT_STOPPED
 from volstore.protocol.volume_users import MOUNT_JOB
 
 _TITLES = {
@@ -115,6 +116,11 @@ def _running_allocations(client: SyncClient) -> Counter[str]:
     return Counter(allocation["NodeID"] for allocation in running)
 
 
+def _status_of(node: dict[str, Any]) -> object:
+    """A host whose node agent has stopped isn't down, although its node has that status."""
+    return AGENT_STOPPED if node.get("StatusDescription") == AGENT_STOPPED else node.get("Status")
+
+
 def _show_list(
     nodes: list[dict[str, Any]], running: Counter[str] | None, *, verbose: bool, with_os: bool, wide: bool
 ) -> None:
@@ -136,7 +142,7 @@ def _show_list(
     columns |= {
         "Drain": lambda item: item.get("Drain", False),
         "Eligibility": lambda item: item.get("SchedulingEligibility"),
-        "Status": lambda item: item.get("Status"),
+        "Status": _status_of,
     }
     if running is not None:
         columns["Running Allocs"] = lambda item: running[item["ID"]]
@@ -153,7 +159,7 @@ def show_node(client: SyncClient, item: dict[str, Any], *, short: bool, verbose:
             ("DC", item.get("Datacenter")),
             ("Drain", item.get("Drain", False)),
             ("Eligibility", item.get("SchedulingEligibility")),
-            ("Status", item.get("Status")),
+            ("Status", _status_of(item)),
             ("CSI Controllers", ", ".join(sorted(item.get("CSIControllerPlugins") or {}))),
             ("CSI Drivers", ", ".join(sorted(item.get("CSINodePlugins") or {}))),
             ("Host Volumes", ", ".join(sorted(item.get("HostVolumes") or {}))),

@@ -14,6 +14,7 @@ from volstore.cli_common.output import Failed, complain, echo, failing, only_mat
 from volstore.cli_common.short_ids import matching_nodes
 from volstore.client import SyncClient, segment
 from volstore.common.text import command_line
+from volstore.protocol.phrases import AGENT_STOPPED
 
 _AT_ONCE = -1
 """As in Nomad, this deadline means that the drain is forced at once."""
@@ -152,7 +153,10 @@ def _wait_for_end(client: SyncClient, id: str, *, with_copies: bool = True) -> N
             break
         if not waiting:
             echo(f"Waiting until nothing is claimed there. What is left: {command_line('node volumes', id)}")
-        if node.status == "down" and not was_down:
+        is_news = node.status == "down" and not was_down
+        if is_news and client.get(f"/v1/node/{segment(id)}").get("StatusDescription") == AGENT_STOPPED:
+            complain(f"Waiting: node {node.name or id} has a stopped node agent: start volstore-node there")
+        elif is_news:
             complain(
                 f"Waiting: node {node.name or id} is down, and can't give up its volumes: start it again, or, if that "
                 f"host is off for good: {command_line('node fence', id)}"

@@ -37,7 +37,7 @@ _UNLESS_REPLICATED = "Only a host whose volumes are all replicated may still run
 )
 @click.argument("node_id", metavar="NODE")
 @click.option("--reason", default="", help="A reason, which is recorded and shown.")
-@click.option("--force", is_flag=True, help="Also while its agent is heard.")
+@click.option("--force", is_flag=True, help="Also while its node agent is heard, or after that was stopped.")
 @click.option("--power-off", is_flag=True, help="Have its fence device switch it off, and wait for the proof.")
 @click.option("--off", is_flag=True, help="End the fence: let it have volumes again.")
 @yes_option
@@ -49,6 +49,8 @@ def fence(client: SyncClient, node_id: str, reason: str, force: bool, power_off:
     enough: when the host is back, its kernel sends its waiting writes, and that destroys the next host's data. After
     its next boot, --off lets it have volumes again. A host that has only replicated volumes may still run, because the
     other hosts cut its copies off.
+
+    If only the node agent was stopped, the host's services go on writing, so the fence then needs --force.
 
     With --power-off, volstore switches the host off itself, also one that is still heard, and frees its volumes after
     the proof. That fence ends by itself at the host's next boot.

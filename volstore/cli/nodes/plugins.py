@@ -15,6 +15,7 @@ from volstore.cli_common import output
 from volstore.cli_common.arguments import Group, SingleDash, complete_ids, connected, output_options, reading
 from volstore.cli_common.paging import NOT_PAGED, Paging, list_options
 from volstore.client import HttpError, SyncClient, segment
+from volstore.protocol.phrases import AGENT_STOPPED
 from volstore.shipped.plugins import modules
 
 _Nodes = dict[str, dict[str, Any]]
@@ -199,6 +200,7 @@ def _show_by_host(title: str, instances: dict[str, dict[str, Any]], nodes_by_id:
     for node_id, seen in instances.items():
         node = nodes_by_id.get(node_id, {})
         why = "its node is down" if node.get("Status") == "down" else seen.get("HealthDescription")
+        why = "its node agent is stopped" if node.get("StatusDescription") == AGENT_STOPPED else why
         rows.append([node.get("Name") or node_id, seen.get("Healthy", False), seen.get("ProviderVersion"), why])
     if rows:
         output.echo()

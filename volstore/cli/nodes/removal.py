@@ -19,6 +19,7 @@ from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.client.connection import servers_of
 from volstore.common.text import command_line
 from volstore.protocol import volume_users
+from volstore.protocol.phrases import AGENT_STOPPED
 
 _LOOK_EVERY = 0.5
 _SHORT_ID = 8
@@ -179,15 +180,16 @@ def _volumes_left(client: SyncClient, path: str, name: str) -> str:
     volumes = ", ".join(f"{volume['Namespace']}/{volume['ID']}" for volume in claimed[:5])
     if node["Status"] != "down":
         return f"node {name} still has {volumes}; stop the containers and services that use them there"
+    is_stopped = node.get("StatusDescription") == AGENT_STOPPED
     try:
         if client.get(f"{path}/volumes")["Fenced"]:
             return f"{volumes} must still be detached from node {name}; see {command_line('node volumes', name)}"
-        remedy = command_line("node fence", name)
+        remedy = command_line("node fence --force" if is_stopped else "node fence", name)
     except HttpError as error:
         if error.status != 404:
             raise
         remedy = "volstore volume release"  # The node has no agent, so it can't be fenced.
     raise NotRemoved(
-        f"node {name} is down, and may still write to {volumes}: make sure that its host is off, and run "
-        f"`{remedy}` first"
+        f"node {name} {'has a stopped node agent' if is_stopped else 'is down'}, and may still write to {volumes}: "
+        f"make sure that its host is off, and run `{remedy}` first"
     )

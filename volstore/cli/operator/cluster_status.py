@@ -112,7 +112,8 @@ def _show_hosts(servers: dict[str, str], nodes: list[Row]) -> None:
     for node in nodes:
         name, storage = node["Name"] or node["ID"], node.get("Storage") or {}
         is_draining = node["Drain"] and node["Status"] != "down"
-        state = "fenced" if storage.get("Fenced") else "draining" if is_draining else node["Status"]
+        status = node.get("StatusDescription") or node["Status"]
+        state = "fenced" if storage.get("Fenced") else "draining" if is_draining else status
         rows.append((name, servers.get(name, "-"), state, storage.get("Volumes", 0) + storage.get("HostVolumes", 0)))
     named = {row[0] for row in rows}
     rows += [(name, state, "-", "-") for name, state in servers.items() if name not in named]

@@ -17,6 +17,7 @@ from volstore.cli_common.paging import Paging, choice_options
 from volstore.client import ClientError, HttpError, SyncClient
 from volstore.common.quorum import majority
 from volstore.common.text import join_address, printable
+from volstore.protocol.phrases import AGENT_STOPPED
 from volstore.protocol.volume_users import listed
 
 
@@ -191,7 +192,7 @@ def _show_down_nodes(client: SyncClient) -> None:
             if error.status != 403:
                 raise
             return
-    if down:
+    if down := [node for node in down if node.get("StatusDescription") != AGENT_STOPPED]:
         names = listed(sorted(node["Name"] or node["ID"] for node in down))
         with redirect_stdout(sys.stderr):
             echo()

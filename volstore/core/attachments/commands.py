@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from volstore.common.text import command_line
 from volstore.core.acl.callers import Rights, is_node_of_all
 from volstore.core.attachments import fences, operations, reports
 from volstore.core.attachments.rows import DETACH, QUEUED, AttachmentsReport, AttemptResult
@@ -13,6 +14,7 @@ from volstore.core.lifecycle.queue import outcomes
 from volstore.core.quota import LOOKED_AT
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
+from volstore.core.store import levels
 
 
 class ReportAttachments(AttachmentsReport, Command, frozen=True, tag="report-host"):
@@ -89,7 +91,7 @@ Declaration(
 
 class FenceNode(Command, frozen=True, tag="fence-host-v2"):
     """Declare that a node's host is off (`on`), or that the node may have volumes again. `force` fences the node even
-    while its node agent is heard.
+    while its node agent is heard, or has said that it stops.
 
     The fence also takes the volumes that the registry doesn't list on the node (backups/unlisted.py), and hands the
     controller calls that the node was making to other nodes.
@@ -109,6 +111,15 @@ def set_fence(state: State, command: FenceNode) -> Refusal | None:
         return Refusal(
             409,
             f"{cause(state)}, and node {host.id} hasn't said yet what it has: let its agent run, then repeat",
+        )
+    is_new = command.on and host is not None and not host.fenced
+    is_alive = state.has(levels.STOPPED_AGENTS_ARE_NO_DEAD_HOSTS) and state.failover.agent_is_stopped(command.node_id)
+    if is_new and is_alive and not command.force:
+        return Refusal(
+            409,
+            f"node {command.node_id} has only stopped volstore-node, so its services may still write: run systemctl "
+            "start volstore-node there. If you know that the host has gone off since, fence it with force: "
+            f"{command_line('node fence --force', command.node_id)}",
         )
     refusal = fences.fence(state, command.node_id, on=command.on, reason=command.reason, force=command.force)
     if refusal is None:

@@ -31,7 +31,7 @@ from volstore.core.standbys.states import desired_state
 from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
-from volstore.core.wording import for_people, node_name
+from volstore.core.wording import absence, for_people, node_name, obstacle_of
 from volstore.protocol import phrases
 from volstore.protocol.service_states import RUNNING
 
@@ -121,9 +121,12 @@ def of_nodes(state: State, now: int) -> Iterator[Problem]:
         elif any(row.pair.is_on(node.id) for row in state.replicas):
             continue  # The problem of its copies names the host.
         elif host.draining or host.fenced:
-            yield Problem(NODE_OFF, f"node {name} is {'fenced' if host.fenced else 'drained'} and down", node.id)
+            off = "down" if host.fenced else absence(state, node.id).removeprefix("is ")
+            yield Problem(NODE_OFF, f"node {name} is {'fenced' if host.fenced else 'drained'} and {off}", node.id)
         elif abs(now // 10**9 - node.status_updated_at) >= SILENT_SECONDS:
-            yield Problem(NODE_SILENT, f"node {name} has stopped sending heartbeats", node.id)
+            is_stopped = state.failover.agent_is_stopped(node.id)
+            why = absence(state, node.id) if is_stopped else "has stopped sending heartbeats"
+            yield Problem(NODE_SILENT, f"node {name} {why}", node.id)
 
 
 def of_volumes_nodes(state: State, volume: Volume) -> Iterator[Problem]:
@@ -179,7 +182,7 @@ def of_queue(state: State, key: Key) -> Iterator[Problem]:
     """Yield a problem if the volume's service runs nowhere because none of its standbys can take the volume."""
     rows = state.standbys.of_volume(*key)
     if rows and all(row.state == WAITING and row.obstacle for row in rows) and desired_state(state, key) == RUNNING:
-        whys = "; ".join(f"{node_name(state, row.node_id)}: {row.obstacle}" for row in rows[:_NAMED])
+        whys = "; ".join(f"{node_name(state, row.node_id)}: {obstacle_of(state, row)}" for row in rows[:_NAMED])
         yield Problem(STANDBYS_BLOCKED, f"no standby can take volume {label(key)} ({whys})", "", "", *key)
 
 
@@ -230,7 +233,7 @@ def _unreachable(state: State, volumes: Iterable[Volume]) -> Iterator[Problem]:
 
 
 def _node_down(state: State, id: str, held: Sequence[Key]) -> Problem:
-    text = f"node {node_name(state, id)} is down and keeps {_some_volumes(held)}"
+    text = f"node {node_name(state, id)} {absence(state, id)} and keeps {_some_volumes(held)}"
     if state.attachments.host(id) is not None:
         return Problem(NODE_DOWN, text, id)
     # A scheduler's node has no node agent, so it can be neither fenced nor replaced.

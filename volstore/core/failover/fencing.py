@@ -115,7 +115,7 @@ def own_obstacle(state: State, node_id: str) -> str:
         return "its fence device has called it off while it ran"
     if state.has(levels.FENCES_IN_GROUPS) and (why := devices.unusable(state, device)):
         return f"its fence device isn't used: {why}"
-    if not (insisted or cut) and is_spared(state, node_id) and not devices.says_off(state, device):
+    if not (insisted or cut) and state.failover.agent_is_stopped(node_id) and not devices.says_off(state, device):
         return "only its node agent has stopped, and its services may still run"
     if why := paused(state):
         return f"failover is paused ({why})"
@@ -125,12 +125,6 @@ def own_obstacle(state: State, node_id: str) -> str:
     if fence is not None and fence.state == rows.RUNNING and can_execute(state, fence.executor):
         return f"node {fence.executor} runs its fence program"
     return ""
-
-
-def is_spared(state: State, node_id: str) -> bool:
-    """Whether the host's node agent has said that it stops or can't start. The host's silence then says nothing about
-    its services, and only its fence device can tell that it has died."""
-    return state.failover.notes_of(node_id).agent in (rows.STOPPED, rows.BROKEN)
 
 
 def other_fence_in_the_way(state: State, node_id: str) -> str:

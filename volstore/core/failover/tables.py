@@ -71,6 +71,12 @@ class Failover:
     def notes_of(self, node_id: str) -> rows.HostNotes:
         return self.notes.get(node_id) or rows.HostNotes(node_id=node_id)
 
+    def agent_is_stopped(self, node_id: str) -> bool:
+        """Whether the node's agent has said that it stops or can't start. The host's silence then says nothing about
+        its services, and only its fence device can tell that it has died."""
+        notes = self.notes.get(node_id)
+        return notes is not None and notes.agent in (rows.STOPPED, rows.BROKEN)
+
     def agent_fails(self, node_id: str) -> bool:
         """Whether the node's agent has said that it can't start or that it hangs. Its heartbeats may still arrive."""
         notes = self.notes.get(node_id)

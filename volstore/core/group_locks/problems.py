@@ -8,7 +8,7 @@ from volstore.core.group_locks import granting
 from volstore.core.group_locks.rows import Ticket
 from volstore.core.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.core.state import State
-from volstore.core.wording import for_people, node_name
+from volstore.core.wording import absence, for_people, node_name
 
 LOCK_STUCK = declare("turn-stuck", PROBLEM, "A host doesn't finish its change of a shared volume group.", IN_TEXT)
 LONG_MINUTES = 2
@@ -39,7 +39,8 @@ def _why_stuck(state: State, ticket: Ticket, now: int) -> str:
     node, name = state.node(ticket.node_id), node_name(state, ticket.node_id)
     effect = "no volume of that group can be created, grown or deleted"
     if node is None or node.status == "down":
-        return f"node {name} is down and has the turn to change volume group {ticket.group_name}, so {effect}"
+        silent = absence(state, ticket.node_id)
+        return f"node {name} {silent} and has the turn to change volume group {ticket.group_name}, so {effect}"
     # A date far in the future counts as old too, because a wrong clock must not hide the problem.
     minutes = abs(now - ticket.since) // _MINUTE
     if minutes < LONG_MINUTES:

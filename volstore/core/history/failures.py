@@ -65,9 +65,11 @@ def _host_down(state: State, node_id: str) -> None:
     replicated = (main_volume(state, *row.key) for row in state.replicas.on_node(node_id))
     has |= {(volume.namespace, volume.id): "a copy" for volume in replicated if volume is not None}
     has |= {key: "the volume" for row in state.attachments.on_node(node_id) if row.claims for key in row.volumes}
+    is_alive = state.has(levels.STOPPED_AGENTS_ARE_NO_DEAD_HOSTS) and state.failover.agent_is_stopped(node_id)
+    event = "stopped its node agent" if is_alive else "went down"
     for key, what in sorted(has.items()):
         if state.volume(*key) is not None:
-            state.recorder.failure(key, HOST_DOWN, f"host {_name(state, node_id)}, which had {what}, went down")
+            state.recorder.failure(key, HOST_DOWN, f"host {_name(state, node_id)}, which had {what}, {event}")
 
 
 def _backup_failed(state: State, before: Plan, plan: Plan) -> None:

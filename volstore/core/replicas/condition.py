@@ -55,6 +55,8 @@ class Condition(NamedTuple):
     holds: bool = False
     is_good: bool = False
     """The copy has every write, and could serve now. Such a copy is still away if it would miss the next write."""
+    lacks_agent: bool = False
+    """The cause is HOST_DOWN, but only the host's node agent has stopped."""
 
     @property
     def node_id(self) -> str:
@@ -69,9 +71,13 @@ class Condition(NamedTuple):
         return self.seen.percent if self.seen is not None and self.state == CATCHING_UP else None
 
     @property
+    def short_reason(self) -> str:
+        return "its host's node agent is stopped" if self.lacks_agent else REASONS.get(self.cause, "")
+
+    @property
     def reason(self) -> str:
         detail = self.seen.detail if self.seen is not None and self.cause and self.cause == self.fault else ""
-        return REASONS.get(self.cause, "") + (f" ({shortened(detail, _LONGEST_DETAIL)})" if detail else "")
+        return self.short_reason + (f" ({shortened(detail, _LONGEST_DETAIL)})" if detail else "")
 
     @property
     def is_lost(self) -> bool:
@@ -105,7 +111,8 @@ def _by_itself(state: State, row: ReplicatedDisk, copy: Copy) -> Condition:
     """Judge a copy without a look at the other. If nothing is wrong with it, its state is left to `_beside`."""
     holds = row.pair.owner == copy.id
     if absence := _absence(state, copy.node_id):
-        return Condition(copy, AWAY, absence, holds=holds)
+        lacks_agent = absence == HOST_DOWN and state.failover.agent_is_stopped(copy.node_id)
+        return Condition(copy, AWAY, absence, holds=holds, lacks_agent=lacks_agent)
     seen = state.replicas.seen(copy)
     if doubt.doubted_since(state, row):
         return Condition(copy, AWAY, IN_DOUBT, seen)

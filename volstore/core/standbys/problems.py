@@ -33,7 +33,7 @@ from volstore.core.standbys.services import KEEPS_FAILING, recent_failures
 from volstore.core.standbys.states import desired_state, service_command
 from volstore.core.state import State
 from volstore.core.volumes.rows import Key, Volume
-from volstore.core.wording import node_name, power_off_advice, without_old_releases
+from volstore.core.wording import absence, node_name, obstacle_of, power_off_advice, without_old_releases
 from volstore.protocol.service_states import MAINTENANCE, RUNNING
 from volstore.protocol.volume_users import listed
 from volstore.protocol.work import EMPTY
@@ -190,7 +190,8 @@ def of_service(state: State, key: Key, now: int) -> Iterator[Problem]:
         text = f"{name} doesn't start on node {node_name(state, service.blocked_on)}: {service.blocked}"
         yield Problem(SERVICE_DOWN, f"{text}; see volstore mounts there", service.blocked_on, "", *key)
     elif holder is not None and _is_down(state, holder.node_id):
-        text = f"{name} was on node {node_name(state, holder.node_id)}, which is down"
+        verb = "may still run" if state.failover.agent_is_stopped(holder.node_id) else "was"
+        text = f"{name} {verb} on node {node_name(state, holder.node_id)}, which {absence(state, holder.node_id)}"
         yield Problem(SERVICE_DOWN, text, holder.node_id, "", *key)
     elif holder is not None and (why := standing_of(holder).obstacle or _why_unready(holder, now)):
         text = f"{name} doesn't work on node {node_name(state, holder.node_id)}: {why}"
@@ -217,8 +218,8 @@ def _of_maintenance(state: State, key: Key, service: FullService, now: int) -> I
     text = f"the service on volume {label(key)} is in maintenance on node {node_name(state, node_id)}"
     if _is_down(state, node_id) or state.node(node_id) is None:
         text += (
-            ", which is down, and nothing takes over because the data may be half changed. To let a standby go on "
-            f"with the data as it is: {service_command('start', key)}"
+            f", which {absence(state, node_id)}, and nothing takes over because the data may be half changed. To let a "
+            f"standby go on with the data as it is: {service_command('start', key)}"
         )
         yield Problem(SERVICE_DOWN, text, node_id, "", *key)
     elif service.sickness is not None:
@@ -331,7 +332,7 @@ def _why_waiting(state: State, service: Service) -> str:
     for node_id in queue.in_the_way_of(state, service.key):
         host = node_name(state, node_id)
         if _is_down(state, node_id):
-            return f"node {host} is down and has the volume"
+            return f"node {host} {absence(state, node_id)} and has the volume"
         advice = switching_off(state, node_id)
         return f"node {host} still has the volume; volstore mounts there names what keeps it{advice}"
     first = queue.next_up(state, *service.key)
@@ -344,7 +345,7 @@ def _see_log(key: Key) -> str:
 
 
 def _why_alone(state: State, service: Key, rows: list[Standby]) -> str:
-    obstacles = [f"{node_name(state, row.node_id)}: {row.obstacle}" for row in rows if row.state != HOLDING]
+    obstacles = [f"{node_name(state, row.node_id)}: {obstacle_of(state, row)}" for row in rows if row.state != HOLDING]
     if not obstacles:
         return f"it has no standby; {installing(state, service, 'another host')}"
     return f"no standby could take the volume ({'; '.join(obstacles[:3])})"

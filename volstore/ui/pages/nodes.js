@@ -9,7 +9,7 @@ import { filter, listing } from '../parts/listing.js'
 import { dash, facts, head, linkButton, nodeLink, nothing, section, stateOf } from '../parts/pieces.js'
 import { ago } from '../parts/time_ago.js'
 import { denials, unlessManagement } from '../rights.js'
-import { capital, counted, instanceState, short, used, usersOf } from '../words.js'
+import { capital, counted, hasStoppedAgent, instanceState, short, used, usersOf } from '../words.js'
 import { copiesOnNode } from './copies.js'
 import { deviceState, fenceList } from './failover.js'
 import { hostVolumesCard } from './host_volumes.js'
@@ -25,6 +25,7 @@ import { pending } from './operations.js'
 function nodeState(node, storage = node.Storage) {
   const health = Object.values(storage?.Plugins ?? {})
   if (storage?.Fenced) return { tone: 'bad', word: 'Fenced', why: 'its volumes are free for others' }
+  if (hasStoppedAgent(node)) return { tone: 'bad', word: 'Agent stopped', why: 'its services may still run' }
   if (node.Status === 'down') return { tone: 'bad', word: 'Down', why: 'no heartbeat' }
   if (node.Drain) return { tone: 'wait', word: 'Draining', why: 'gives up its volumes' }
   if (node.SchedulingEligibility === 'ineligible') return { tone: 'warn', word: 'Ineligible', why: 'takes nothing new' }
@@ -68,8 +69,10 @@ export const nodes = listing({
   },
   key: (/** @type {NodeItem} */ node) => node.ID,
   answer: (rows, more) => {
-    const down = rows.filter((row) => row.Status === 'down').length
-    return `${counted(rows.length, 'node')}${more ? ' on this page' : ''}, ${down || 'none'} of them down.`
+    const stopped = rows.filter(hasStoppedAgent).length
+    const down = rows.filter((row) => row.Status === 'down').length - stopped
+    const agents = stopped ? `, and ${stopped} with a stopped node agent` : ''
+    return `${counted(rows.length, 'node')}${more ? ' on this page' : ''}, ${down || 'none'} of them down${agents}.`
   },
   columns: [
     {
@@ -183,7 +186,7 @@ function draw({ found, host, held, denied, local, device, fences, replicated }) 
                   'li',
                   { key: id },
                   h('a', { href: to(['plugins', id]) }, id),
-                  stateOf(instanceState(seen, found.Status === 'down')),
+                  stateOf(instanceState(seen, found)),
                 ),
               ),
             ),
@@ -347,7 +350,7 @@ export function fence(id, name) {
       'If it was only cut off, paused or suspended, its kernel sends its waiting writes as soon as it can, ' +
         'and that destroys the next host’s data.',
     ],
-    options: [{ name: 'force', label: 'Force it', skips: 'Skips the check that nothing was heard from it lately.' }],
+    options: [{ name: 'force', label: 'Force it', skips: 'Skips the check that its node agent is neither heard nor merely stopped.' }],
     does: 'It is off: fence it',
     typed: name,
     act: ({ force }) => ask(`${path}/fence`, { method: 'PUT', body: { Reason: 'said on the console', Force: force } }),

@@ -11,7 +11,7 @@ import { storageCard } from '../parts/storage.js'
 import { ago } from '../parts/time_ago.js'
 import { timeline } from '../parts/timeline.js'
 import { fullness, meter } from '../parts/usage.js'
-import { bytes, capital, counted, duration, grouped } from '../words.js'
+import { bytes, capital, counted, duration, grouped, hasStoppedAgent } from '../words.js'
 import { pauseWarning } from './failover.js'
 import { pluginState } from './plugins.js'
 
@@ -210,12 +210,14 @@ function spaceFigure({ Measured: measured, UsedBytes: used, NearlyFull: full }, 
 /** @param {NodeItem[]} nodes */
 function nodesFigure(nodes) {
   const count = (/** @type {string} */ status) => nodes.filter((node) => node.Status === status).length
+  const stopped = nodes.filter(hasStoppedAgent).length
   const cut = nodes.length >= COUNTED
   return figure(
     'Nodes',
     h('a', { href: to(['nodes']) }, grouped(nodes.length), cut && '+'),
     some(count('ready'), 'ready', to(['nodes'], { state: 'Ready' })),
-    some(count('down'), 'down', to(['nodes'], { state: 'Down' }), 'bad'),
+    some(count('down') - stopped, 'down', to(['nodes'], { state: 'Down' }), 'bad'),
+    some(stopped, 'with a stopped node agent', to(['nodes']), 'bad'),
     cut && h('span', {}, `of the first ${grouped(COUNTED)}`),
   )
 }

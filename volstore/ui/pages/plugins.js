@@ -114,7 +114,7 @@ function draw({ found, nodes }, at) {
         },
         {
           name: 'State',
-          cell: ({ node, instance }) => stateOf(instanceState(instance, nodes.get(node)?.Status === 'down')),
+          cell: ({ node, instance }) => stateOf(instanceState(instance, nodes.get(node))),
         },
         { name: 'Role', wide: 1, cell: ({ kind }) => kind },
         { name: 'Version', wide: 1, cell: ({ instance }) => instance.ProviderVersion },

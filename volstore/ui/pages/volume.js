@@ -227,7 +227,7 @@ function deadHosts({ volume, problems, overview, steps, replicated }) {
 }
 
 /** @param {string} name */
-const fenceFirst = (name) => `The host ${name} is down and keeps the volume. Start that host again, or fence it.`
+const fenceFirst = (name) => `The node agent of ${name} is silent, and that host keeps the volume. Start it again, or fence the host.`
 
 /** Why the volume doesn't exist: it is still being created, or it was removed. @param {Data} data @returns {State} */
 function absence({ operations, gone, kept }) {
