@@ -46,6 +46,7 @@ from volstore.node.frontends.unfinished import UnfinishedServices
 from volstore.node.frontends.used_names import UsedNames
 from volstore.node.goodbye import Goodbye
 from volstore.node.group_locks import GroupLocks
+from volstore.node.holds.bare_containers import BareContainers
 from volstore.node.holds.hold_names import HoldNames
 from volstore.node.holds.hold_paths import HoldPaths
 from volstore.node.holds.hold_store import HoldStore
@@ -235,6 +236,7 @@ async def _parts(node: _Node) -> list[Part]:
         HoldNames(reconciler, holds),
         used_names,
         refused,
+        BareContainers(settings.state_dir / "bare-containers.json", partial(_permanent_paths, reconciler)),
         stopping,
         standbys,
         access,
@@ -311,6 +313,10 @@ def _about(
         },
         "HostVolumes": host_volumes.report(),
     }
+
+
+def _permanent_paths(reconciler: Reconciler) -> set[str]:
+    return {target.path for record in reconciler.records.values() for target in record.targets.values() if target.path}
 
 
 def _status(

@@ -8,6 +8,7 @@ the helper, and does systemd order the mount after the network.
 from __future__ import annotations
 
 import os
+import shlex
 import signal
 import subprocess
 import time
@@ -182,6 +183,12 @@ def _seal(path: str) -> None:
         complain(f"{path} stays writable while its volume is absent: it can't be made immutable: {why}")
 
 
+def _has_own_files(path: str) -> bool:
+    from volstore.node.host.user_path import has_own_files
+
+    return not mountinfo.read().at(path) and has_own_files(path)
+
+
 def _seal_if_configured(path: str) -> None:
     if path in mount_points.configured():
         _seal(path)
@@ -197,6 +204,13 @@ def _mount(socket_path: Path, request: dict[str, Any], flags: frozenset[str], *,
     A failure needs no release: the node agent ends a hold that has no bind when this process exits.
     """
     path = request["Path"]
+    if path in mount_points.configured() and _has_own_files(path):
+        old = shlex.quote(f"{path}.old")
+        raise Failed(
+            f"{path} is not empty. The mount would hide those files, and services could write to them while the volume "
+            f"is absent. Stop what uses the files, run `mv -T {shlex.quote(path)} {old} && mkdir {shlex.quote(path)}`, "
+            f"and repeat the mount. Then copy what the volume shall have from {old}"
+        )
     _seal_if_configured(path)
     directory = _hold(socket_path, request)
     # The volume is bound there already. The node agent would have refused a path with any other mount.
@@ -293,7 +307,7 @@ def seal() -> None:
     unit volstore-seal.service runs this early in each boot.
     """
     for path in sorted(mount_points.configured()):
-        if Path(path).is_dir() and not _is_mounted(path):
+        if Path(path).is_dir() and not _is_mounted(path) and not _has_own_files(path):
             _seal(path)
     _block_paths_of_containers()
 

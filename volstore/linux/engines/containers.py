@@ -168,7 +168,7 @@ def using(*places: Place, also: Callable[[Container], bool] | None = None) -> li
         if also is not None and also(container.container):
             found.append(container)
             continue
-        sources, mounts = _sources(container.members[0][1]), _mounts(container)
+        sources, mounts = _sources(container.members[0][1]), all_mounts(container)
         if any(_uses(container, place, sources, mounts, table) for place in places):
             found.append(container)
     return found
@@ -176,7 +176,7 @@ def using(*places: Place, also: Callable[[Container], bool] | None = None) -> li
 
 def mounts_of(container: Running, places: Collection[Place]) -> list[Mount]:
     """Return a container's mounts of the places' volumes, however it has got them, for example by a volume's name."""
-    mounts = _mounts(container)
+    mounts = all_mounts(container)
     return [mount for place in places for mount in _own_mounts_of(container, place, mounts)]
 
 
@@ -184,7 +184,7 @@ def points_on_host(container: Running, places: Collection[Place]) -> set[str]:
     """Return the mount points in a container that show something of this host's disks, other than the places."""
     return {
         mount.point
-        for mount in _mounts(container)
+        for mount in all_mounts(container)
         if mount.fs_type in _ON_A_DISK and not any(_shows(mount, place) for place in places)
     }
 
@@ -217,7 +217,7 @@ def _sources(pid: int) -> list[str]:
     return [os.path.normpath(mount["source"]) for mount in mounts if mount.get("source", "").startswith("/")]
 
 
-def _mounts(container: Running) -> list[Mount]:
+def all_mounts(container: Running) -> list[Mount]:
     for _, pid in container.members:
         for thread in proc_stat.thread_ids(Path(f"/proc/{pid}")):
             with contextlib.suppress(OSError):  # The thread has ended.
@@ -262,7 +262,7 @@ def _own_mounts_of(container: Running, place: Place, mounts: list[Mount]) -> lis
     on_host = set(_seats((mount for mount in table if _shows(mount, place)), table).values())
     own = [mount for mount in shown if nested.get(mount) not in on_host]
     # A mount that the host has removed between the two readings has left the container too.
-    left = nested.keys() - _mounts(container) if nested.keys() & own else ()
+    left = nested.keys() - all_mounts(container) if nested.keys() & own else ()
     return [mount for mount in own if mount not in left]
 
 

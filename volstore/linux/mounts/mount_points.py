@@ -30,6 +30,11 @@ def configured(fstab: Path = FSTAB, unit_directories: Iterable[Path] = UNIT_DIRE
     return {_resolved(path) for path, _, _ in _entries(fstab, unit_directories)}
 
 
+def as_written(fstab: Path = FSTAB, unit_directories: Iterable[Path] = UNIT_DIRECTORIES) -> set[str]:
+    """Return the configured mount points without resolving links, which could hang."""
+    return {os.path.normpath(path) for path, _, _ in _entries(fstab, unit_directories)}
+
+
 def lacking_netdev(path: str, fstab: Path = FSTAB, unit_directories: Iterable[Path] = UNIT_DIRECTORIES) -> list[Path]:
     """Return the files that mount a volume at this path without the option _netdev, and so too early in a boot."""
     return [file for point, file in all_lacking_netdev(fstab, unit_directories) if _resolved(point) == path]

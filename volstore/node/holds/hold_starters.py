@@ -72,6 +72,10 @@ def _docker_runs() -> bool:
     return Path("/run/docker.pid").exists()
 
 
+def _podman_has_run() -> bool:
+    return Path("/run/libpod").exists()
+
+
 async def is_docker_starting() -> bool:
     """Return whether Docker is still applying its restart policies. If systemd doesn't answer, that is assumed."""
     try:
@@ -93,12 +97,28 @@ async def refused_containers(engine: str, volume_name: str, but: Collection[str]
     return sorted(name.lstrip("/") for name, *facts in found if should_run(engine, *facts, booted=_boot_time()))
 
 
+async def lacking_folders(engine: str, paths: Collection[str]) -> list[str]:
+    """Return the names of the containers with a restart policy that have run before, and whose last start has failed
+    because of a folder below one of these paths. Raises NotAnswered."""
+    if not (_docker_runs() if engine == DOCKER else _podman_has_run()):
+        return []
+    ids = (await _output(engine, "ps", "--all", "--quiet", "--no-trunc")).split()
+    return sorted(
+        name.lstrip("/")
+        for name, policy, status, started_at, error in (await _inspected(engine, _FACTS, ids) if ids else [])
+        if _is_meant_to_run(policy, status, started_at) and any(f"{path}/" in error for path in paths)
+    )
+
+
+def _is_meant_to_run(policy: str, status: str, started_at: str) -> bool:
+    is_down = status in ("exited", "created", "configured", "stopped")
+    return is_down and policy not in ("", "no") and not started_at.startswith("0001-")
+
+
 def should_run(engine: str, policy: str, status: str, started_at: str, error: str, *, booted: float) -> bool:
     """Return whether a container with these facts is down only because its volume was refused. A container that has
     never run doesn't count, because its user saw `run` fail and may have made another in its place."""
-    if policy in ("", "no") or status not in ("exited", "created", "configured", "stopped"):
-        return False
-    if started_at.startswith("0001-"):
+    if not _is_meant_to_run(policy, status, started_at):
         return False
     if engine == DOCKER:
         return "VolumeDriver." in error
@@ -121,6 +141,24 @@ async def start_containers(engine: str, names: list[str]) -> None:
     """
     apart = () if engine == DOCKER else _IN_OWN_UNIT
     await _output(*apart, engine, "start", *names, seconds=START_SECONDS)
+
+
+async def stop_container(container: Container) -> None:
+    """Stop a container in order, so that its restart policy doesn't bring it back. Raises NotAnswered."""
+    if container.engine == DOCKER and not _docker_runs():
+        raise NotAnswered("Docker has ended")
+    apart = () if container.engine == DOCKER else _IN_OWN_UNIT
+    await _output(*apart, container.engine, "stop", container.id, seconds=START_SECONDS)
+
+
+async def has_restart_policy(container: Container) -> bool:
+    """Return whether a container still exists, and is meant to be kept running. Raises NotAnswered."""
+    engine, id = container
+    if engine == DOCKER and not _docker_runs():
+        raise NotAnswered("Docker has ended")
+    if not (await _output(engine, "ps", "--all", "--quiet", "--filter", f"id={id}")).strip():
+        return False
+    return (await _inspected(engine, _FACTS, [id]))[0][1] not in ("", "no")
 
 
 async def container_name(container: Container) -> str:

@@ -83,6 +83,13 @@ async def is_sealed(path: str) -> bool:
     return bool(await in_child_at(path, _sealed))
 
 
+def has_own_files(path: str) -> bool:
+    """Return whether a directory has files, and has never been sealed as a mount point. This can hang with the file
+    system, so the node agent calls it in a child process. Raises OSError."""
+    with os.scandir(path) as entries:
+        return any(entries) and not _sealed(path)
+
+
 async def in_child_at(path: str, function: Callable[[str], str | None]) -> str:
     """Run a function on the path in a child process, and return its text. Any failure is raised as HostRefused."""
     try:
