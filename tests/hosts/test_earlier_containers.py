@@ -35,3 +35,16 @@ def test_a_container_of_podman_that_has_restarted_at_once_is_kept_after_a_power_
     a.boot()
     until(lambda: len(service.starts()) == 2, "the service runs again")
     assert a.sh(f"podman cp {first}:/rows - | tar xO") == "500\n"
+
+
+def test_a_units_script_without_exec_starts_no_second_writer(hosts, service):
+    a, _ = hosts
+    run = f"docker run --network none --stop-timeout 0 --volume-driver volstore -v {service.name}:/data"
+    a.sh(f"{run} -d --name earlier app:1")
+    service.write("start", f"#!/bin/sh\nvolstore run {service.name} {service.path} -- {run} app:1\n", on=[a])
+    a.sh(f"systemd-run --unit {service.unit} -p Restart=always {service.directory}/start")
+    until(lambda: "write exec before volstore run" in a.journal(service.unit), "the job is refused", 20)
+    assert (len(service.starts()), a.sh("docker ps --format '{{.Names}}'")) == (1, "earlier\n")
+    a.sh("docker stop earlier")
+    until(lambda: len(service.starts()) == 2, "the job starts")
+    a.sh(f"systemctl stop {service.unit}")

@@ -19,7 +19,7 @@ import volstore.run
 from tests.run.model_docker import ModelDocker
 from tests.simulation.loop import NodeLoop, Scheduler
 from volstore.linux import addresses, systemd
-from volstore.linux.engines import compose, containers
+from volstore.linux.engines import compose, containers, layers
 from volstore.linux.mounts import mountinfo
 from volstore.linux.process import cgroups, pause_notes
 from volstore.protocol import control_socket
@@ -286,6 +286,8 @@ class ModelHost:
             for module in having:
                 self._monkeypatch.setattr(module, name, value)
 
+    expects_refusal = False
+
     def close(self):
         """End all tasks, and raise the run's exception unless that is a refusal, which the test looks at itself."""
         error = self.run.exception() if self.run is not None and self.run.done() else None
@@ -293,7 +295,7 @@ class ModelHost:
             for task in tasks:
                 task.cancel()
             self._scheduler.run(self._scheduler.now)
-        if error is not None and not self.agent.refusing:
+        if error is not None and not (self.agent.refusing or self.expects_refusal):
             raise error
 
     # What a test sees
@@ -359,6 +361,7 @@ class ModelHost:
         patch(cgroups, own_cgroup=self._own_cgroup, kill=self.kill_cgroup, is_populated=self._members)
         patch(cgroups, vacated=contextlib.nullcontext, make_cgroup=lambda *_: None, remove_cgroup=lambda _: None)
         patch(containers, every=docker.every, mounts_of=docker.mounts_of, points_on_host=docker.points_on_host)
+        patch(layers, open_for_writing=docker.open_for_writing, is_file=lambda each, path: path in each.layer)
         patch(containers, docker_daemon=lambda: docker.daemon)
         patch(compose, running=docker.running)
         patch(control_socket, ask_async=self.agent.ask)

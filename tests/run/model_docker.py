@@ -30,7 +30,8 @@ def id_of(name):
 
 class ModelContainer:
     """Stands in for `Running`. A mount shows the volume db if its source ends with that name. Docker refuses the
-    verbs in `refuses` for this container. `exit_codes` are those of its ends that Docker still has events of."""
+    verbs in `refuses` for this container. `exit_codes` are those of its ends that Docker still has events of.
+    `layer` says for each file in its own layer whether that file is open for writing."""
 
     def __init__(self, host, name, mounts, image="pg", policy="no", labels=None, grace=None, is_removed=False):
         self._host, self.name, self.mounts, self.image = host, name, mounts, image
@@ -39,6 +40,7 @@ class ModelContainer:
         self.is_frozen = self.is_unkillable = False
         self.restarts = self.stop_seconds = 0
         self.health, self.finished, self.exit_codes, self.refuses = "healthy", 0, [], set()
+        self.layer = {}
         self.start()
 
     def start(self):
@@ -138,6 +140,9 @@ class ModelDocker:
 
     def points_on_host(self, container, places):
         return {mount["Destination"] for mount in container.mounts if mount not in container.of_volume}
+
+    def open_for_writing(self, container, is_exempt):
+        return {path for path, is_open in container.layer.items() if is_open and not is_exempt(path)}
 
     # The command line
 

@@ -31,6 +31,8 @@ def test_a_client_names_a_volume_only_as_the_source_of_a_mount(command, expected
         "docker run -d --restart always -v /srv/db:/data --restart=no image --name db",
         "podman container run --restart=on-failure --name=db -v db:/data --restart=no -- image",
         "docker run --restart always --name db -v /srv/db:/data image",
+        "podman run --restart always --name db -v /srv/db:/data --restart=no image",
+        "podman run --restart on-failure --name db -v /srv/db:/data image",
         "docker run -v db:/data image --restart always",
         "docker run --restart no -v db:/data image",
         "tool run --restart always image",

@@ -217,7 +217,7 @@ def test_a_service_says_after_a_while_that_all_its_volumes_are_empty(host, empty
     host.docker.run("pg", BY_PATH)
     host.wait(9)
     remarks = inventory(host)["Remarks"]
-    assert (remarks["IsEmpty"], remarks["IsSettled"]) == (False, len(empty) == 1)
+    assert (remarks["IsEmpty"], remarks["IsSettled"]) == (False, False)
     host.wait(7)
     assert inventory(host)["Remarks"]["IsEmpty"] is is_empty
     host.empty = set()

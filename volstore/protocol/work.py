@@ -173,6 +173,8 @@ OTHER_COMMAND = (
     "and move the service if the holder's are outdated. If the difference is meant, add --may-differ to the standby's "
     "install"
 )
+IN_LAYER = "layer"
+"""This is the first word of a `Remarks.finding` about data in a container's own layer."""
 EMPTY = "empty"
 """Among the findings that an owner has accepted, this stands for `Remarks.is_empty`."""
 

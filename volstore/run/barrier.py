@@ -19,7 +19,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from volstore.cli_common.output import complain
+from volstore.cli_common.output import Failed, complain
 from volstore.linux.engines import containers
 from volstore.linux.engines.compose import ONE_OFF_LABEL
 from volstore.linux.engines.containers import DOCKER, PODMAN, Container, Running
@@ -38,6 +38,10 @@ _AGAIN_SECONDS = 0.5
 _SOCKET = "/run/docker.sock"
 _NEVER_STARTED = ("dead", "removing")
 """An engine never starts a container in such a state again, and refuses to change its policy."""
+_BESIDE_COPY = (
+    "Error: the container {name} has this job's image, and can write the volume. Run `{engine} stop {name}`, or let "
+    "the job mount the volume read-only. If a unit's script runs this as a service, write exec before volstore run"
+)
 
 
 class Barrier:
@@ -146,8 +150,11 @@ class Barrier:
 
     async def disarm(self) -> None:
         """Take the restart policy from the containers that would write a volume. Docker answers about a container
-        only once it has finished starting it. Raises OSError."""
+        only once it has finished starting it. Raises OSError, and Failed if a job would write beside its own image."""
         found, paths = await self._engines.inspect(await self._listed()), self._service.paths
+        for each in () if self._news.is_service or clients.only_reads(self.members.text, paths) else found:
+            if each.is_alive and each.writes_name(paths) and self.members.has_declared_image(each):
+                raise Failed(_BESIDE_COPY.format(name=each.name, engine=each.container.engine))
         for each in found if self._news.is_service else ():
             is_idle = each.status != "running"  # `find_named` deals with those that run.
             if each.writes_path(paths) or (is_idle and each.writes_name(paths) and not self.members.is_companion(each)):

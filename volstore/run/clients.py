@@ -8,7 +8,7 @@ import os
 import re
 import shlex
 import shutil
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from volstore.linux.process import cgroups
@@ -55,6 +55,13 @@ def volume_named_in(command: Sequence[str], volumes: Collection[str]) -> str:
     """Return the first of the volumes that a `docker run` or `podman run` mounts by its name, or ""."""
     named = _SOURCE.findall(" ".join(before_image(command)))
     return next((name for name in named if name in volumes), "")
+
+
+def only_reads(text: str, paths: Mapping[str, str]) -> bool:
+    """Return whether a command with its scripts mounts the volumes into containers, and only read-only."""
+    sources = "|".join([r"\$\{?VOLSTORE_PATH\w*", *map(re.escape, filter(None, (*paths, *paths.values())))])
+    mounts = re.findall(rf"(?<![\w./-])(?:{sources})\b\S*[:=]/\S*", text)
+    return bool(mounts) and all(re.search(r"[.:,](ro|read-?only)\b", mount) for mount in mounts)
 
 
 def without_unsafe_policy(command: Sequence[str], volumes: Collection[str]) -> Sequence[str]:

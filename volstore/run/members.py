@@ -136,6 +136,9 @@ class Members:
         known = {*map(images.bare_name, names), *ids} - {""}
         return decisions.is_companion(images.bare_name(each.image), each.image_id, known, is_in_doubt=is_in_doubt)
 
+    def has_declared_image(self, each: Facts) -> bool:
+        return images.bare_name(each.image) in map(images.bare_name, self._declared_images() or ())
+
     def _seen_images(self) -> list[str]:
         return [*self._news.own_images, *self._news.holders_images, *self._news.used]
 

@@ -20,7 +20,9 @@ from typing import Any
 from volstore.linux.engines import containers
 from volstore.linux.engines.compose import PROJECT_LABEL, Project
 from volstore.linux.engines.containers import DOCKER, Container
+from volstore.linux.engines.layers import Layer
 from volstore.linux.process.workload import ExitError
+from volstore.protocol.work import IN_LAYER, LONGEST_ITEM
 from volstore.run import clients, compose, images, placement, troubles
 from volstore.run.checks import patience
 from volstore.run.containers import ServiceContainers, ticks
@@ -51,6 +53,7 @@ class _Record:
     left_behind: Sequence[str] = ()
     filled: set[str] = field(default_factory=set)
     """The names of its unnamed volumes that have files."""
+    layer: Layer = field(default_factory=Layer)
 
 
 def _described(each: Facts, mount: Mapping[str, Any]) -> str:
@@ -307,6 +310,7 @@ class Survey:
         self._troubled_at = min(self._troubled_at, now) if trouble else math.inf
         news.crashing = "" if is_changing and now - self._troubled_at < patience(self._service.health) else trouble
         self._tell_of_project()
+        self._tell_of_layers()
         if not is_changing:
             self._tell_of_data()
         news.wake()
@@ -329,6 +333,19 @@ class Survey:
             if found[0].container.engine == DOCKER and (file := Path(found[0].hostname_file)).match("containers/*/*"):
                 news.project = news.project._replace(records=str(file.parents[1]))
 
+    def _tell_of_layers(self) -> None:
+        """Name data in a container's own layer. That refuses a planned move, and never stops the service."""
+        news, own = self._news, self._own if self._news.is_service else []
+        maintain = self._service.command_for("maintain")
+        running, news.in_layer = {each.container: each for each in containers.every()} if own else {}, None
+        for each, layer in ((record.facts, record.layer) for record in own):
+            if each.container in running:
+                layer.look(running[each.container], self._clock(), placement.is_scratch)
+            finding = f"{IN_LAYER} {' '.join(layer.places())}"[:LONGEST_ITEM]
+            if layer.files and finding not in news.accepted:
+                text = layer.advice(each.container, each.name, each.mounts, next(iter(self._volumes)), maintain)
+                news.in_layer = placement.Verdict(text, would_delete=True, finding=finding)
+
     def _tell_of_data(self) -> None:
         """Judge where the data lies. A project's part still counts when its container is waiting or gone."""
         news, own, date = self._news, self._own, time.time()
@@ -340,9 +357,10 @@ class Survey:
             {name for each in records for name in each.filled},
         )
         ages = [abs(date - max(self._began, each.facts.created)) for each in own if each.facts.is_alive]
-        news.is_empty = news.is_service and not self._has_files and max(ages, default=0) >= placement.FILLING_SECONDS
-        have_started = all(each.facts.status != "created" for each in own)
-        news.is_settled = is_final and have_started and (self._has_files or news.is_empty)
+        is_late = max(ages, default=0) >= placement.FILLING_SECONDS
+        news.is_empty = news.is_service and not self._has_files and is_late
+        is_open = any(each.facts.status == "created" or each.layer.is_in_doubt for each in own)
+        news.is_settled = is_final and is_late and not is_open
 
     async def _tame_policies(self) -> None:
         """Change `restart: always` to `unless-stopped`. The only difference is that Docker, when it starts, brings back

@@ -57,6 +57,10 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
     COMMAND runs in the present directory, with PWD and HOME but no other variables of your shell. Repeat this
     command to update the unit. A service that runs on this host isn't restarted, and takes the new command line up
     when it has moved or was stopped.
+
+    On the host that runs the service, this watches the service's containers for 10 s, and fails if a container holds
+    a file open for writing in its own layer. The service then goes on running, and the error says how to save that
+    data.
     """
     from volstore.run.clients import doubts_about, engines_in, text_of
     from volstore.run.images import pull_missing
@@ -220,7 +224,9 @@ def _tell_verdict(socket_path: Path, service: Service) -> None:
         return bool(found["Misplaced"] or found.get("IsSettled") or not found["IsDue"])
 
     found = _findings(socket_path, service, _VERDICT_SECONDS, is_final)
-    accept = _service_command("accept", service)
+    accept = service.command_for("accept")
+    if found.get("IsInLayer"):
+        raise Failed(f"Error: the service runs, but a move or a failover would lose data: {found['Misplaced']}")
     if not found.get("IsChecked"):
         complain("Warning: no container of the service has been checked for its mounts yet; see volstore status")
     elif found["Misplaced"]:
@@ -239,13 +245,8 @@ def _tell_verdict(socket_path: Path, service: Service) -> None:
             complain(f"  {place}")
 
 
-def _service_command(verb: str, service: Service, *more: str) -> str:
-    where = {} if service.namespace == "default" else {"namespace": service.namespace}
-    return command_line(f"service {verb}", service.volume, *more, **where)
-
-
 def _warn_of_former_command(service: Service, misplaced: str) -> None:
-    stop, start = (_service_command(verb, service) for verb in ("stop", "start"))
+    stop, start = (service.command_for(verb) for verb in ("stop", "start"))
     if misplaced:
         complain(
             f"Warning: the service goes on with its former command line, under which {misplaced}. To take the new "
@@ -254,7 +255,7 @@ def _warn_of_former_command(service: Service, misplaced: str) -> None:
         return
     complain(
         "Warning: the service goes on with its former command line on this host, until it moves or is stopped. Install "
-        f"it on a standby too, and run `{_service_command('move', service, 'NODE')}`. A move back to an earlier "
+        f"it on a standby too, and run `{service.command_for('move', 'NODE')}`. A move back to an earlier "
         f"version of an image is refused, so for that run `{stop}` and `{start}`"
     )
 
