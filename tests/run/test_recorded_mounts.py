@@ -24,7 +24,7 @@ class Recorded:
         self.running = Running(self.facts.container, ((1, 1),), None)
         self.places = {id: Place(f"/srv/{id}", self.host.holding(f"/srv/{id}").origin) for id in ("main", "more")}
         monkeypatch.setattr(mountinfo, "read", lambda: self.host)
-        monkeypatch.setattr(containers, "_mounts", lambda _: list(self.own))
+        monkeypatch.setattr(containers, "all_mounts", lambda _: list(self.own))
 
     def points(self):
         places = self.places.items()

@@ -25,7 +25,7 @@ WRITERS = {
     "a script with an unknown image": ("sh -c 'docker run $IMAGE'", {}, BY_NAME, "backup", True),
     "a script with a known image": ("sh -c 'docker run pg'", {}, BY_NAME, "backup", False),
     "the image of a script": ("sh -c 'docker run pg'", {}, BY_NAME, "pg", True),
-    "beside a job": (RUN_BY_NAME, {"IsService": False}, BY_NAME, "pg", False),
+    "beside a job": ("docker run -v db:/data:ro pg", {"IsService": False}, BY_NAME, "pg", False),
 }
 
 
@@ -319,7 +319,7 @@ def test_a_container_between_two_crashes_is_stopped_although_it_has_no_process(h
 
 @pytest.mark.parametrize("by_script", [True, False])
 def test_a_job_stops_only_the_container_that_it_has_started(host, by_script):
-    earlier = host.docker.run("earlier", BY_NAME)
+    earlier = host.docker.run("earlier", BY_NAME, image="pg" if by_script else "browser")
     host.wait()
     host.start("mydb" if by_script else RUN_BY_NAME, {"IsService": False})
     host.clients = {tuple(RUN_BY_NAME.split())} if by_script else set()

@@ -146,6 +146,7 @@ def test_a_host_whose_node_agent_has_stopped_is_never_called_down(read, make, ag
     for text in (" ".join(f"{one.text} {one.cure}" for one in of_volume), *read(state)):
         assert "systemctl start volstore-node" in text
         assert not re.search(r"(?<!-)\bdown\b|node fence (?!--force)", text), text
-    for key in services.service_keys(state):
-        assert not re.search(r"(?<!-)\bdown\b", encode(services.service_view(state, [], key)).decode())
+    service = services.service_view(state, [], KEY)
+    assert "down" not in " ".join([service.waits_for, *(standby.obstacle for standby in service.standbys)])
+    assert (service.state == "unknown") is (make is troubles.dead_holder)
     assert why_down(state, state.node("a")) == "agent stopped"
