@@ -11,6 +11,7 @@ import pytest
 from tests.core.failover import fleet
 from tests.core.replicas import troubles
 from tests.core.replicas.cluster import KEY
+from tests.core.standbys import running
 from tests.problems import seen
 from volstore.api import services
 from volstore.api.common.views import encode
@@ -139,14 +140,18 @@ def test_a_silent_server_has_no_second_cure_in_the_notice_about_the_majority(rea
 
 
 @pytest.mark.parametrize("agent", ["stopped", "broken"])
-@pytest.mark.parametrize("make", [troubles.dead_holder, troubles.taken_over, fleet])
+@pytest.mark.parametrize("make", [troubles.dead_holder, troubles.taken_over, fleet, running])
 def test_a_host_whose_node_agent_has_stopped_is_never_called_down(read, make, agent):
     state = after(make, SetFailover(*KEY, "manual"), ReportAgent("a", agent), SetNodeStatus("a", "down")).state
     of_volume = dead_hosts.with_cures(state, list(checks.of_volume(seen(state), state.volume(*KEY))))
     for text in (" ".join(f"{one.text} {one.cure}" for one in of_volume), *read(state)):
         assert "systemctl start volstore-node" in text
         assert not re.search(r"(?<!-)\bdown\b|node fence (?!--force)", text), text
-    service = services.service_view(state, [], KEY)
-    assert "down" not in " ".join([service.waits_for, *(standby.obstacle for standby in service.standbys)])
-    assert (service.state == "unknown") is (make is troubles.dead_holder)
     assert why_down(state, state.node("a")) == "agent stopped"
+
+
+@pytest.mark.parametrize(("agent", "shown"), [("stopped", "unknown"), ("shut-down", "down")])
+def test_the_state_of_a_service_is_unknown_while_its_node_agent_is_stopped(agent, shown):
+    service = services.service_view(after(running, ReportAgent("a", agent), SetNodeStatus("a", "down")).state, [], KEY)
+    texts = [service.waits_for, service.why_no_failover, service.standbys[0].obstacle]
+    assert (service.state, ["down" in text for text in texts]) == (shown, [shown == "down"] * 3)
