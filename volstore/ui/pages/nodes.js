@@ -182,12 +182,7 @@ function draw({ found, host, held, denied, local, device, fences, replicated }) 
               'ul',
               { class: 'claims' },
               plugins.map(([id, seen]) =>
-                h(
-                  'li',
-                  { key: id },
-                  h('a', { href: to(['plugins', id]) }, id),
-                  stateOf(instanceState(seen, found)),
-                ),
+                h('li', { key: id }, h('a', { href: to(['plugins', id]) }, id), stateOf(instanceState(seen, found))),
               ),
             ),
           ),
@@ -350,7 +345,13 @@ export function fence(id, name) {
       'If it was only cut off, paused or suspended, its kernel sends its waiting writes as soon as it can, ' +
         'and that destroys the next host’s data.',
     ],
-    options: [{ name: 'force', label: 'Force it', skips: 'Skips the check that its node agent is neither heard nor merely stopped.' }],
+    options: [
+      {
+        name: 'force',
+        label: 'Force it',
+        skips: 'Skips the check that its node agent is neither heard nor merely stopped.',
+      },
+    ],
     does: 'It is off: fence it',
     typed: name,
     act: ({ force }) => ask(`${path}/fence`, { method: 'PUT', body: { Reason: 'said on the console', Force: force } }),

@@ -15,7 +15,15 @@ import { MOUNT, WRITE } from './volume_actions.js'
 /** @typedef {import('../answers.js').ServiceView & {denied: string, readOnly: string}} Row The token's denials. */
 
 /** @type {Record<string, import('../words.js').State['tone']>} */
-const TONES = { running: 'ok', starting: 'wait', failing: 'bad', down: 'bad', unknown: 'bad', stopping: 'wait', stopped: 'idle' }
+const TONES = {
+  running: 'ok',
+  starting: 'wait',
+  failing: 'bad',
+  down: 'bad',
+  unknown: 'bad',
+  stopping: 'wait',
+  stopped: 'idle',
+}
 
 const STATES = /** @type {const} */ ([
   ['running', 'Start', 'Its command starts unless it is running, and the service fails over again.'],
