@@ -148,7 +148,7 @@ def test_the_troubles_of_containers_are_named():
     finds(machine, "a", crashing="web keeps crashing", left_behind=("/uploads",), volumes=("w",))
     found = health(machine)
     assert "web keeps crashing" in found["service-failing"]
-    assert "/uploads" in found["left-behind"]
+    assert "/uploads" in found["unsafe-layout"]
     assert "couldn't mount volume w" in found["standby-differs"]
 
 

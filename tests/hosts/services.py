@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import itertools
 import json
+import shutil
 
 import pytest
 
 from tests.hosts.lab import until
 from tests.hosts.project import install_compose
+from tests.process.builds import LAST_RELEASE, release
 
 OLD_DATA, NEW_DATA = "/var/lib/postgresql/data", "/var/lib/postgresql/18/docker"
 IMAGES = {
@@ -18,10 +20,14 @@ IMAGES = {
     "app:1": ("/data", ""),
     "app:above": ("/data/app", "/data"),
     "app:cache": ("/data", "/data/cache"),
+    "app:two": ("/database", '["/srv", "/database"]'),
+    "broker": ("/data/HOST", "/data"),
     "tool": ("/data", ""),
 }
-"""For each image, the folder into which its program writes, and its VOLUME."""
-_PROGRAM = "trap exit TERM INT; mkdir -p $DATA; echo $IMAGE >> $DATA/starts; while :; do sleep 0.2; done"
+"""For each image, the folder into which its program writes, and its VOLUME. HOST stands for the host name."""
+_PROGRAM = """\
+trap exit TERM INT; DATA=$(echo $DATA | sed s/HOST/$(hostname)/)
+mkdir -p $DATA; echo $IMAGE >> $DATA/starts || exit; while :; do sleep 0.2; done"""
 _NUMBERS = itertools.count()
 
 
@@ -66,13 +72,29 @@ class Service:
         assert "0.4.0" not in "".join(printed)
         return printed[0]
 
+    def refused(self, command, options="", *, on=None):
+        """Returns the refusal of an install."""
+        host = on or self.hosts[0]
+        done = host.run(f"cd {self.directory}; volstore service install {options} {self.name} {self.path} -- {command}")
+        assert done.returncode, done.stdout
+        return done.stdout
+
+    def install_with_last_release(self, command):
+        """The units then run today's code, as after an upgrade."""
+        if not (self.lab.shared / "release").exists():
+            shutil.copytree(release(LAST_RELEASE), self.lab.shared / "release", symlinks=True)
+        typed = f"PYTHONPATH=/srv/shared/release volstore service install {self.name} {self.path} -- {command}"
+        for host in self.hosts:
+            self.type(host, typed)
+
     def write(self, name, text, *, on=None):
         for host in on or self.hosts:
             host.write(f"{self.directory}/{name}", text, "755")
 
-    def compose(self, **parts):
-        parts = {name: {"network_mode": "none", "stop_grace_period": "1s"} | part for name, part in parts.items()}
-        self.write("compose.yaml", json.dumps({"services": parts}))
+    def compose(self, volumes=None, **parts):
+        usual = {"network_mode": "none", "stop_grace_period": "1s"}
+        parts = {name: usual | {"hostname": name} | part for name, part in parts.items()}
+        self.write("compose.yaml", json.dumps({"services": parts, "volumes": volumes or {}}))
 
     def move(self, host):
         until(lambda: host.name in self.rows(), f"{host.name} is in the queue")

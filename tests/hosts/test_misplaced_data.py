@@ -1,7 +1,9 @@
-"""Data that a slip has put beside the volume is named, and nothing deletes it."""
+"""`service install` refuses a layout whose data would stay behind, and its cures work. Data that a script or an
+earlier install has put beside the volume is named, and nothing deletes it."""
 
 from __future__ import annotations
 
+import json
 import re
 
 import pytest
@@ -38,11 +40,102 @@ def follow(service, heading):
                 assert re.search(".*".join(map(re.escape, step.shown.strip().split("…"))), printed), printed
 
 
+def cures(refusal):
+    """The first line that each cure says to type."""
+    return re.findall(r"^Cure: [^`\n]*`([^`]*)`", refusal, re.M)
+
+
+def follows(service, folder):
+    """Each start adds a row, and a move must bring the first row along."""
+    until(lambda: service.starts(folder), "the first row is on the volume")
+    service.move(service.hosts[1])
+    until(lambda: len(service.starts(folder)) == 2, "the second row is beside the first")
+    service.is_healthy()
+
+
+@pytest.mark.parametrize("engine", ["docker", "podman"])
+def test_each_way_to_a_place_that_would_stay_is_refused_before_a_unit_is_written(hosts, service, engine):
+    a, own = hosts[0], f"-v {service.path}:/data"
+    a.sh(f"podman load -i /srv/shared/images; {engine} create --name lender -v lent:/lent tool; touch /opt/acme.json")
+    mounts = (
+        "-v /opt/files:/a -v ./here:/b -vnamed:/c -v /d --mount type=bind,src=/srv,dst=/e --mount type=volume,dst=/f"
+    )
+    mounts += f" --volumes-from lender -v /opt/acme.json:/g/acme.json -v {service.path}/app.db:/h/app.db"
+    refusal = service.refused(f"{engine} run {own} {mounts} -e DB_PASSWORD=hunter2 app:cache")
+    places = set(re.findall(r"which the container has at (\S+),", refusal))
+    assert places == {"/a", "/b", "/c", "/d", "/e", "/f", "/g/acme.json", "/lent", "/data/cache"}
+    assert ("only the file /h/app.db" in refusal, "DB_PASSWORD" in refusal, "hunter2" in refusal) == (True, True, False)
+    assert "lent" in service.refused(f"{engine} start -a lender")
+    assert "can't be pulled" in service.refused(f"{engine} run {own} 127.0.0.1:1/missing")
+    assert not a.sh(f"ls /etc/systemd/system | grep {service.unit} || true")
+
+
+def test_the_cures_of_a_podman_service_let_its_rows_follow(hosts, service):
+    """The image has two VOLUMEs and a user of its own, like File Browser's."""
+    run = f"podman run --name db --network none --user 999 -v {service.name}:/srv"
+    for host in hosts:
+        host.sh("podman load -i /srv/shared/images")
+    for host in hosts:
+        bind, _, hook, create = cures(service.refused(f"{run} app:two", on=host))
+        host.sh(create)
+        service.install(f"{run} {bind} app:two", hook, on=[host])
+    follows(service, "database")
+
+
+def test_the_cures_of_a_project_let_its_rows_follow_and_health_names_a_later_edit(hosts, service):
+    """The database is in a volume of Docker, an older local volume hides ours, and the broker has no host name."""
+    a, b = hosts
+    parts = {
+        "db": {"image": "postgres:17.6-trixie", "volumes": [f"pgdata:{OLD_DATA}"]},
+        "broker": {"image": "broker", "hostname": "", "volumes": [f"{service.path}/broker:/data"]},
+        "web": {"image": "app:1", "volumes": ["uploads:/data", "/var/log/web:/logs", "/etc/hostname:/etc/machine"]},
+        "cron": {"image": "tool", "volumes_from": ["web:ro"], "command": "true"},
+    }
+    uploads = f"{service.name}-uploads"
+    volumes = {"pgdata": {}, "uploads": {"name": uploads, "driver": "volstore"}}
+    a.sh(f"docker volume create {uploads}")
+    service.lab.register(uploads)
+    service.compose(volumes, **parts)
+    bind, remove, name = cures(refusal := service.refused("docker compose up"))
+    a.sh(remove)
+    parts["db"]["volumes"] = [bind.removeprefix("- ")]
+    parts["broker"] |= dict([name.split(": ")])
+    service.compose(volumes, **parts)
+    service.install("docker compose up")
+    follows(service, "broker/broker")
+    assert len(service.starts(f"{service.name}_pgdata")) == 2
+    assert (service.lab.shared / uploads / "starts").read_text().split() == ["app:1"] * 2
+
+    file = json.loads(b.sh(f"cat {service.directory}/compose.yaml"))
+    file["services"]["db"]["volumes"] = [f"pgdata:{OLD_DATA}"]
+    service.write("compose.yaml", json.dumps(file))
+    assert f"`{bind}`" in service.has("unsafe-layout", "nodes a, b"), refusal
+    assert service.runs_on(b)
+
+
+@pytest.mark.parametrize("network", ["none", "host"])
+def test_a_program_that_names_its_folder_after_the_host_finds_it_again(service, network):
+    sound = "--tmpfs /cache -v /run/docker.sock:/docker.sock -v /dev/null:/null -v /opt:/opt:ro"
+    for _ in range(2 if network == "host" else 1):
+        service.install(f"docker run --name db --network {network} {sound} -v {service.path}:/data broker")
+    follows(service, f"volstore-{service.name}")
+
+
+def test_an_earlier_service_on_the_hosts_network_keeps_its_host_name(hosts, service):
+    run = f"docker run --name db --network host -v {service.path}:/data"
+    service.install_with_last_release(f"{run} broker")
+    until(lambda: service.starts("a"), "the service has its folder of before the upgrade")
+    assert f"`{cures(service.refused(f'{run} broker'))[0]}`" in service.has("unsafe-layout", "present host name")
+    service.install(f"{run} --hostname a broker", on=hosts[::-1])
+    follows(service, "a")
+
+
 def test_the_readmes_database_outlasts_moves_with_an_image_that_keeps_its_data_elsewhere(hosts, service):
     a, b = hosts
-    printed = [service.type(host, as_in_readme(service, "postgres:18")) for host in hosts]
-    assert "Warning" in printed[0]
-    assert "mount its volumes" not in printed[0]
+    command = as_in_readme(service, "postgres:18").partition(" -- ")[2]
+    assert "the unnamed volume, which the container has at /var/lib/postgresql," in service.refused(command)
+    service.install_with_last_release(command)
+    service.has("unsafe-layout", "/var/lib/postgresql")
     service.has("data-misplaced", "/var/lib/postgresql")
     volume = re.search(r"volumes/(\w{64})/", a.sh(f"docker inspect {service.name}"))[1]
     a.sh(f"docker exec {service.name} sh -c 'echo 500 > $DATA/rows'")
@@ -72,24 +165,13 @@ def test_an_image_without_a_volume_is_caught_by_the_empty_volume_and_keeps_its_f
 def test_the_owner_may_accept_a_cache_that_rm_deletes(hosts, service):
     a, b = hosts
     (service.files / "film").touch()
-    service.install(f"docker run --rm --network none -v {service.path}:/data/media app:above")
+    service.install_with_last_release(f"docker run --rm --network none -v {service.path}:/data/media app:above")
     service.has("data-misplaced", "unnamed volume at /data")
     assert "would delete data" in service.refusal(b)
     a.sh(f"volstore service accept {service.name}")
-    service.is_healthy()
     service.move(b)
     service.move(a)
-    service.is_healthy()
-
-
-@pytest.mark.nightly
-def test_install_and_move_name_the_folder_of_a_project_that_stays_behind(hosts, service):
-    service.compose(
-        web={"image": "app:1", "volumes": [f"{service.path}:/data"]},
-        db={"image": "postgres:17.6-trixie", "volumes": [f"./postgres:{OLD_DATA}"]},
-    )
-    assert f"{service.directory}/postgres" in service.install("docker compose up")
-    assert f"{service.directory}/postgres" in service.move(hosts[1])
+    until(lambda: list(service.problems()) == ["unsafe-layout"], "only the layout is named")
 
 
 @pytest.mark.nightly
@@ -109,10 +191,11 @@ def test_an_update_may_bring_a_volume_above_or_below_the_bind(hosts, service):
     a, b = hosts
     run = f"docker run --network none -e DATA=/data/app -v {service.path}:/data/app"
     service.install(f"{run} app:1")
-    service.install(f"{run} app:above", on=[b, a])
+    assert "unnamed volume" in service.refused(f"{run} app:above")
+    service.install(f"{run} --tmpfs /data app:above", on=[b, a])
     service.move(b)
     service.is_healthy()
-    service.install(f"docker run --network none -v {service.path}:/data app:cache", "--may-differ")
+    service.install(f"docker run --network none -v {service.path}:/data --tmpfs /data/cache app:cache", "--may-differ")
     service.move(a)
     assert service.starts() == ["app:1", "app:above", "app:cache"]
 

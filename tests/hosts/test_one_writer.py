@@ -37,7 +37,7 @@ DATABASE = f"""\
 me=$(cat /proc/sys/kernel/random/uuid)
 while :; do echo $me >> $VOLUME/generations; sleep .1; done &
 [ -e $VOLUME/made ] || {{ mkdir -p ${{DATA%/*}}; cp -a /empty $DATA; touch $VOLUME/made; }}
-exec {AS_POSTGRES} {POSTGRESQL}/postgres -D $DATA -k /sockets -c listen_addresses= -c shared_buffers=1MB -c fsync=off
+exec {AS_POSTGRES} {POSTGRESQL}/postgres -D $DATA -k /run/pg -c listen_addresses= -c shared_buffers=1MB -c fsync=off
 """
 """The lab's power cuts lose no page cache, so the database needn't sync."""
 EMPTY = f"""\
@@ -53,10 +53,10 @@ LAYOUTS = (
     ("pg18", "/var/lib/postgresql/data", "pg"),
 )
 """The image, the volume's path in the container, and the database's folder in the volume. The last layout is that of an
-owner who has kept the old path with PGDATA, so that the volume lies inside an unnamed volume."""
+owner who has kept the old path with PGDATA, so that the volume lies inside the image's VOLUME."""
 FAULTS = ("crash", "kill", "restart_engine", "maintenance", "by_hand", "power_cut", "restart_unit", "move")
 UPKEEP = ("prune", "prune", "one_shot", "compose_run", "profile", "renew", "wreck")
-MIGRATION = "if [ -e /work/slow ]; then sleep $(cat /work/slow); rm /work/slow; fi"
+MIGRATION = "if [ -e /tmp/work/slow ]; then sleep $(cat /tmp/work/slow); rm /tmp/work/slow; fi"
 SLOW_SECONDS, AGED_SECONDS = 35, 65
 """volstore has limits of 30 s for a script's first container, and of 60 s for the containers of a fresh start."""
 QUIET_SECONDS = 7
@@ -109,9 +109,11 @@ class Story:
         source = self.name if by_name else self.draw.choice((self.name, f"/srv/{self.name}"))
         system = ["/usr:/usr:ro", "/usr/lib:/lib:ro", "/etc/passwd:/etc/passwd:ro", "/etc/group:/etc/group:ro"]
         system += ["/usr/lib64:/lib64:ro"] if (self.lab.root / "usr/lib64").exists() else []
-        own = [f"{source}:{self.volume}", "/srv/empty:/empty:ro", "/root/database:/db:ro", "/srv/sockets:/sockets"]
+        own = [f"{source}:{self.volume}", "/srv/empty:/empty:ro", "/root/database:/db:ro", "/srv/sockets:/run/pg"]
         own += [f"/srv/{self.name}/live.pem:/live.pem:ro"] if self.has_link and not by_name else []
-        return own + system
+        # `install` refuses an unnamed volume around the database's folder.
+        around = IMAGES[self.image] not in ("", self.volume) and not by_name
+        return own + system + [f"/var/cache:{IMAGES[self.image]}"] * around
 
     def policy(self, *, is_seen=False):
         """podman 4 can't take a policy back, so only a command that volstore sees may have one there."""
@@ -127,9 +129,9 @@ class Story:
 
     def project(self, detach):
         """The migration has an image of its own. The job and the viewer start only on request."""
-        work, other = [f"/srv/shared/{self.name}.work:/work"], {"network_mode": "none", "stop_signal": "SIGKILL"}
+        work, other = [f"/srv/shared/{self.name}.work:/tmp/work"], {"network_mode": "none", "stop_signal": "SIGKILL"}
         db = {"image": self.image, "command": "sh /db", "network_mode": "none", "stop_signal": "SIGINT"}
-        db |= {"restart": self.policy(), "volumes": self.mounts(), "labels": {"of": self.name}}
+        db |= {"restart": self.policy(), "volumes": self.mounts(), "labels": {"of": self.name}, "hostname": "db"}
         parts = {
             "db": db | {"environment": self.variables},
             "job": other | {"image": self.image, "profiles": ["jobs"], "depends_on": ["db"]},
@@ -151,7 +153,7 @@ class Story:
 
     def install(self):
         detach, in_script = self.draw.choice(("", "-d")), self.draw.random() < 0.5
-        once = f"{self.engine} run --rm --network none -v /srv/shared/{self.name}.work:/work {self.image}"
+        once = f"{self.engine} run --rm --network none -v /srv/shared/{self.name}.work:/tmp/work {self.image}"
         if self.engine == "docker" and self.draw.random() < 0.4:
             command = self.project(detach)
         elif in_script:

@@ -534,7 +534,7 @@ def test_a_project_that_names_its_volume_starts_only_in_its_turn_after_a_power_c
     service.files = service.files.parent
     lab.register("main")
     writer = {"image": "bb", "network_mode": "none", "restart": "unless-stopped", "volumes": [f"{service.name}:/data"]}
-    project = {"services": {"writer": writer | {"command": ["sh", "-c", WRITER]}}}
+    project = {"services": {"writer": writer | {"command": ["sh", "-c", WRITER], "hostname": "writer"}}}
     host.write("/root/compose.yaml", json.dumps(project | {"volumes": {service.name: {"external": True}}}))
     host.sh("systemctl enable docker; cd /root; volstore service install main /srv/main -- docker compose up")
     service.writes()

@@ -37,7 +37,7 @@ def prepare(host):
     file = "/etc/app/compose.override.yaml"
     override = json.loads(host.sh(f"cat {file}"))
     override["services"]["worker"] = WORKER
-    override["services"]["web"]["volumes"] += ["cache:/cache", "./logs:/logs", "mail:/mail"]
+    override["services"]["web"]["volumes"] += ["cache:/var/cache/web", "./logs:/var/log/web", "mail:/mail"]
     override["volumes"] = {"cache": {}, "mail": {"name": "mail", "driver": "volstore"}}
     host.write(file, json.dumps(override))
     host.write("/etc/app/web.sh", MIGRATION + host.sh("cat /etc/app/web.sh"))
@@ -120,17 +120,10 @@ def has_every_order(app):
     assert set(told) <= app.stored()
 
 
-def test_health_names_what_stays_behind_a_crashing_worker_and_a_pruned_standby(app):
+def test_health_names_a_crashing_worker_and_a_pruned_standby(app):
     a, b = app.hosts
 
-    def left_behind():
-        shown = app.lab.in_hub(f"curl -s {app.lab.servers[0]}/v1/operator/health")
-        return sorted(set(re.findall(r"the (?:folder (?=/)|volume (?=app_|mail))([\w/]+)", shown)))
-
-    until(left_behind, "the run has looked at the web server's container")
     is_healthy(app)
-    assert left_behind() == ["/etc/app/logs", "app_cache"]
-
     b.sh("docker system prune -af")
     compose(a, "exec -d worker touch /crash")
     names(app, "app-worker-1 keeps crashing")

@@ -1,8 +1,10 @@
 """`volstore service install` and `uninstall` with a real systemd."""
 
 import shlex
+import shutil
 
 from tests.hosts.lab import until
+from tests.process.builds import LAST_RELEASE, release
 
 WORDS = [
     "a b",
@@ -105,10 +107,18 @@ def test_slips_in_a_containers_mounts_are_named_and_lose_no_data(lab):
     a.sh("systemctl start docker; docker import -c 'VOLUME /pg/data' /bb.tar pg; docker save pg -o /srv/shared/pg.tar")
     b.sh("systemctl start docker; docker load -i /srv/shared/pg.tar")
 
+    shutil.copytree(release(LAST_RELEASE), lab.shared / "release", symlinks=True)
+
     def installs(host, mount, option=""):
+        """Today's `install` refuses most of these slips, but the last release's units may have them."""
+        program = (
+            "volstore"
+            if mount.endswith(":/pg/data") and "typo" not in mount
+            else "PYTHONPATH=/srv/shared/release volstore"
+        )
         run = f"docker run --rm --init --network none -v {mount} pg"
         run += " /bin/sh -c '/bin/touch /pg/data/row; /bin/sleep 600'"
-        return host.sh(f"cd /; volstore service install {option} db /srv/db -- {run}")
+        return host.sh(f"cd /; {program} service install {option} db /srv/db -- {run}")
 
     def problems():
         return " ".join(problem["Text"] for problem in lab.api("GET", "/v1/volume/csi/db/problems"))

@@ -93,7 +93,7 @@ def test_an_earlier_writer_inside_an_unnamed_volume_is_stopped_and_a_disarmed_si
     a, b = hosts
     a.sh(f"docker volume create -d volstore {service.name}")
     earlier = a.sh(f"docker run -d --network none -v {service.name}:/data/app app:above").strip()
-    service.install(f"docker run --network none -v {service.path}:/data/app app:above")
+    service.install_with_last_release(f"docker run --network none -v {service.path}:/data/app app:above")
     assert a.sh(f"docker inspect -f '{{{{.State.Status}}}}' {earlier}") == "exited\n"
     a.sh(f"docker run -d --name dumps --network none --restart always -v {service.path}:/data/dumps tool")
     service.move(b)
@@ -177,7 +177,7 @@ def test_a_worker_that_exits_with_0_to_be_restarted_does_not_crash(service):
 
 
 @pytest.mark.nightly
-def test_the_owner_can_stop_docker_on_the_holder_and_install_names_a_docker_that_is_not_recognized(hosts, service):
+def test_the_owner_can_stop_docker_on_the_holder_and_install_refuses_a_docker_that_is_not_recognized(hosts, service):
     a, b = hosts
     service.install(run(service, "--rm"))
     a.sh("docker run -d --network none --stop-timeout 5 tool sleep 600")  # systemd restarts the unit meanwhile.
@@ -188,14 +188,14 @@ def test_the_owner_can_stop_docker_on_the_holder_and_install_names_a_docker_that
 
     a.sh("mv /run/docker.pid /run/elsewhere.pid")  # Ubuntu's snap has that file in a folder of its own.
     try:
-        assert "snap" in service.install(run(service, "--rm"), on=[a])
+        assert "snap" in service.refused(run(service, "--rm"))
     finally:
         a.sh("mv /run/elsewhere.pid /run/docker.pid")
 
 
 def test_a_unit_of_the_last_release_does_not_differ_from_a_new_unit_with_the_same_script(hosts, service):
     a, b = hosts
-    shutil.copytree(release(LAST_RELEASE), service.lab.shared / "release", symlinks=True)
+    shutil.copytree(release(LAST_RELEASE), service.lab.shared / "release", symlinks=True, dirs_exist_ok=True)
     a.write(
         f"/etc/systemd/system/{service.unit}.service.d/old.conf",
         "[Service]\nEnvironment=PYTHONPATH=/srv/shared/release",

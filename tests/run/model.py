@@ -18,6 +18,7 @@ from types import ModuleType, SimpleNamespace
 import volstore.run
 from tests.run.model_docker import ModelDocker
 from tests.simulation.loop import NodeLoop, Scheduler
+from volstore.layout import gathering
 from volstore.linux import addresses, systemd
 from volstore.linux.engines import compose, containers, layers
 from volstore.linux.mounts import mountinfo
@@ -260,7 +261,7 @@ class ModelHost:
     def start(self, command="mydb", told=None, **options):
         """Start a run with these fields of `Service`. It gets its turn at once, unless it is `told` otherwise."""
         service = Service(command=shlex.split(command), **_OPTIONS | options)
-        self.run = self.loop.create_task(Runner(Path("/nonexistent/socket"), service).run())
+        self.run = self.loop.create_task(Runner(Path("/nonexistent/socket"), service, gathering.watch).run())
         self.agent.tell(**told or {})
 
     def wait(self, seconds=MOMENT):
@@ -360,7 +361,7 @@ class ModelHost:
             patch(addresses, **{name: getattr(self.network, name)})
         patch(cgroups, own_cgroup=self._own_cgroup, kill=self.kill_cgroup, is_populated=self._members)
         patch(cgroups, vacated=contextlib.nullcontext, make_cgroup=lambda *_: None, remove_cgroup=lambda _: None)
-        patch(containers, every=docker.every, mounts_of=docker.mounts_of, points_on_host=docker.points_on_host)
+        patch(containers, every=docker.every, mounts_of=docker.mounts_of)
         patch(layers, open_for_writing=docker.open_for_writing, is_file=lambda each, path: path in each.layer)
         patch(containers, docker_daemon=lambda: docker.daemon)
         patch(compose, running=docker.running)

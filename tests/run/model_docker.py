@@ -99,11 +99,12 @@ class ModelContainer:
 
 class ModelDocker:
     """The verbs in `failing` give an error. `daemon` is None while Docker doesn't run. `config` is the Compose file,
-    or the error with which reading it fails."""
+    or the error with which reading it fails. `declared` is the VOLUME of each image."""
 
     def __init__(self, host):
         self._host, self._containers = host, {}
         self.daemon, self.failing, self.hangs, self.images = (1, 1), set(), False, {"pg"}
+        self.declared = []
         self.config, self.networks = {"name": "shop", "services": {"pg": {"image": "pg"}}}, set()
 
     def run(self, name, *mounts, **how):
@@ -138,9 +139,6 @@ class ModelDocker:
             if place.directory.endswith("/db")
         ]
 
-    def points_on_host(self, container, places):
-        return {mount["Destination"] for mount in container.mounts if mount not in container.of_volume}
-
     def open_for_writing(self, container, is_exempt):
         return {path for path, is_open in container.layer.items() if is_open and not is_exempt(path)}
 
@@ -159,6 +157,10 @@ class ModelDocker:
                 return "\n".join(self._listed(options))
             case ["container", "inspect", *_]:
                 return json.dumps([each.inspected() for each in named])
+            case ["image", "inspect", "--", name] if name in self.images:
+                return json.dumps([{"Config": {"Volumes": dict.fromkeys(self.declared)}}])
+            case ["image" | "volume", "inspect", "--", _]:
+                raise ExitError("no such thing")
             case ["image", "inspect", _, "--", *names] if self.images.issuperset(names):
                 return "\n".join(map(id_of, names))
             case ["image", "inspect", *_]:

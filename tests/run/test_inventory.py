@@ -4,6 +4,7 @@ import pytest
 
 from tests.run.model import TWO_VOLUMES
 from tests.run.model_docker import BY_PATH, COMPOSE, OF_PROJECT, READ_ONLY, id_of
+from volstore.linux.process.workload import ExitError
 from volstore.protocol.service_events import FAILED
 from volstore.protocol.service_states import MAINTENANCE, RUNNING
 from volstore.run.checks import Health
@@ -28,7 +29,7 @@ def test_the_servers_learn_of_the_image_and_the_mounts_even_if_the_turn_ends_at_
     start_container(host, BY_PATH)
     host.agent.take()
     (last,) = host.turn_over("Inventory")
-    assert (last["Used"], last["Mounts"], last["LeftBehind"]) == ({"pg": id_of("pg")}, {":/data": "db"}, [])
+    assert (last["Used"], last["Mounts"]) == ({"pg": id_of("pg")}, {":/data": "db"})
     assert (last["Findings"]["IsChecked"], last["Findings"]["Misplaced"]) == (True, "")
     assert (inventory(host)["Used"], inventory(host)["Findings"]["IsChecked"]) == ({}, False)
 
@@ -48,7 +49,6 @@ def test_data_beside_the_volume_is_reported_and_its_container_goes_on(host, moun
     host.wait(2.5)
     findings = inventory(host)["Findings"]
     assert (words in findings["Misplaced"], findings["WouldDelete"], container.lives) == (True, is_removed, True)
-    assert inventory(host)["LeftBehind"] == [f"the unnamed volume at {mounts[-1]['Destination']}"]
 
 
 @pytest.mark.parametrize(
@@ -155,20 +155,57 @@ def test_only_writable_folders_of_the_volume_are_a_projects_data(host):
     assert inventory(host)["Mounts"] == {"pg:/data": "db", "pg:/wal": "db/pg/wal"}
 
 
-def test_only_writable_folders_and_local_volumes_are_left_behind(host, tmp_path):
-    (tmp_path / "settings").touch()
-    mounts = [
-        {"Source": str(tmp_path)},
-        {"Source": str(tmp_path / "settings")},
-        {"Source": str(tmp_path.parent), "RW": False},
-        {"Source": "/"},
-        {"Source": "/docker/1", "Name": "uploads", "Driver": "local"},
-        {"Source": "/docker/2", "Name": "shared", "Driver": "nfs"},
-    ]
-    host.start("docker run pg")
-    start_container(host, BY_PATH, *({"Destination": f"/{n}", "RW": True} | each for n, each in enumerate(mounts)))
+def flaws(host):
+    return " ".join(inventory(host)["LeftBehind"])
+
+
+@pytest.mark.parametrize("told", [{}, {"Kind": "queued"}])
+def test_a_service_that_install_would_refuse_is_named_and_goes_on(host, told):
+    host.docker.declared = ["/data/db"]
+    host.start("docker run -v /srv/db:/data pg", told)
     host.wait(1)
-    assert inventory(host)["LeftBehind"] == [f"the folder {tmp_path}", "the volume uploads"]
+    assert ("-v /srv/db/db:/data/db" in flaws(host), host.agent.standing["Obstacle"]) == (True, "")
+    assert [each.lives for each in host.named("command")] == ([] if told else [True])
+
+
+@pytest.mark.parametrize("told", [{}, {"Kind": "queued"}])
+def test_a_compose_file_is_judged_again_after_an_edit(host, told):
+    part = {"image": "pg", "hostname": "pg", "volumes": [{"type": "bind", "source": "/srv/db", "target": "/data"}]}
+    host.docker.config["services"]["pg"] = part
+    host.start(COMPOSE, told)
+    host.wait(1)
+    assert flaws(host) == ""
+    part["volumes"].append({"type": "volume", "source": "uploads", "target": "/uploads"})
+    host.wait(17)
+    assert "the local volume uploads" in flaws(host)
+    part["volumes"].pop()
+    host.wait(17)
+    assert flaws(host) == ""
+
+
+def test_a_compose_file_that_may_lie_on_the_volume_is_not_read_again_during_the_turn(host):
+    config, host.docker.config = host.docker.config, ExitError("/srv/db/env is missing")
+    host.start(COMPOSE)
+    host.wait(1)
+    host.docker.config = config
+    host.wait(17)
+    assert "/srv/db/env is missing" in flaws(host)
+
+
+def test_the_mounts_of_a_scripts_container_are_judged_while_it_runs(host):
+    host.start("sh -c 'docker run $IMAGE'")
+    host.docker.run("pg", BY_PATH, UNNAMED | {"Name": "uploads"})
+    host.wait(3)
+    assert "-v /srv/db/uploads:/var/lib/pg" in flaws(host)
+
+
+@pytest.mark.parametrize(
+    ("options", "is_service", "is_named"),
+    [("", True, True), ("", False, False), ("-h mine", True, False), ("--net=host", True, False)],
+)
+def test_a_services_container_has_the_same_host_name_in_each_turn(host, options, is_service, is_named):
+    host.start(f"docker run {options} pg", {"IsService": is_service})
+    assert ("--hostname=volstore-db" in host.command.words) == is_named
 
 
 @pytest.mark.parametrize(

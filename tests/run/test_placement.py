@@ -101,13 +101,6 @@ def test_a_right_bind_does_not_excuse_a_slip_in_another(second, words):
     assert (words in verdict.misplaced, verdict.would_delete) == (True, bool(words))
 
 
-@pytest.mark.parametrize(("declared", "is_misplaced"), [(["/data"], True), (["/data/pg"], False), ([], False)])
-def test_a_folder_around_the_services_path_must_not_be_the_images_volume(declared, is_misplaced):
-    db = container("db", bind("/srv", "/data"))._replace(started=0, declared=declared)
-    verdict = judge({}, [db], {db.container: {"/data/pg": "pg"}}, now=1)
-    assert ("a folder of this host at /data, and volume pg only at /data/pg" in verdict.misplaced) is is_misplaced
-
-
 @pytest.mark.parametrize(
     ("point", "declared", "is_filled", "age", "expected"),
     [

@@ -85,15 +85,6 @@ def test_a_short_name_is_the_same_image_as_podmans_long_name():
     assert images.versions([name], ["pg:1"], {name: "new", "pg:1": "old"})[name] == "old"
 
 
-@pytest.mark.parametrize(("status", "last"), [(0, "image inspect -- pg:17"), (1, "pull -- pg:17")])
-def test_the_image_of_a_single_container_is_pulled_only_if_it_is_missing(tmp_path, status, last):
-    engine = tmp_path / "docker"
-    engine.write_text(f'#!/bin/sh\necho "$@" > "$0.last"; [ $1 = pull ] || exit {status}')
-    engine.chmod(0o755)
-    assert images.pull_missing(SimpleNamespace(command=[str(engine), "run", "--rm", "pg:17"], compose=None)) == ""
-    assert (tmp_path / "docker.last").read_text().strip() == last
-
-
 def test_a_plan_has_the_mounts_of_volumes_and_the_networks_that_compose_expects():
     binds = [{"type": "bind", "source": f"/srv/{name}", "target": f"/{name}/"} for name in ("db/x", "db2")]
     part = {"image": "pg", "volumes": [*binds, {"type": "tmpfs", "target": "/t"}], "networks": {"p": None, "q": None}}

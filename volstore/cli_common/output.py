@@ -45,8 +45,8 @@ class NotFound(Failed):
     """There is no such object."""
 
 
-class _Ambiguous(Failed):
-    """The user must choose, and each choice has a line of its own."""
+class FailedInLines(Failed):
+    """The error has several lines, such as one for each of the user's choices."""
 
     def show(self, file: Any = None) -> None:
         for line in self.message.splitlines():
@@ -74,7 +74,7 @@ def failing(doing: str, *, with_choices: bool = False) -> Iterator[None]:
         yield
     except ClientError as error:
         if isinstance(error, HttpError) and (error.reason == AMBIGUOUS or (with_choices and "\n" in error.text)):
-            raise _Ambiguous(f"Error {doing}: {error.text}") from None
+            raise FailedInLines(f"Error {doing}: {error.text}") from None
         raise Failed(f"Error {doing}: {error}") from None
 
 

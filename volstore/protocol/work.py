@@ -175,6 +175,12 @@ OTHER_COMMAND = (
 )
 IN_LAYER = "layer"
 """This is the first word of a `Remarks.finding` about data in a container's own layer."""
+PLACES_CURE = (
+    "If a place has data already, copy that data into its new folder while the service is stopped. If the service "
+    "needs nothing of a place after a move, mount it read-only (:ro), put a tmpfs there (`--tmpfs PATH`, or "
+    "`tmpfs: [PATH]` in a Compose file), or bind a folder below /var/cache or /var/log. "
+    'See "What install refuses" in docs/guides/services.md.'
+)
 EMPTY = "empty"
 """Among the findings that an owner has accepted, this stands for `Remarks.is_empty`."""
 
@@ -228,7 +234,8 @@ class Inventory(Message, frozen=True, kw_only=True):
       empty outside a turn, and doesn't shrink merely because a container is being stopped or replaced.
     - `images` maps names to the IDs that they have on this host, or to "" if the host lacks the image. The names are
       those in `Service.images`, and any others that this host's command is known to start.
-    - `left_behind` names the writable volumes and folders of the containers that wouldn't move with the service.
+    - `left_behind` has the reasons for which `service install` would refuse the service on this host, each followed by
+      its cure. A run of 0.7 names only the writable volumes and folders that wouldn't move with the service.
     - `mounts` maps places in a Compose project, such as "web:/data", to a volume or a directory in it, such as
       "app/files". A `docker run` has places such as ":/data". Between turns these come from the Compose file,
       and each of Compose's services is also mapped to "", so that `mounts` is empty only if nothing is known.

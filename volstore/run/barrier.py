@@ -72,7 +72,7 @@ class Barrier:
             self._label = f"{names.START_LABEL}={uuid.uuid4()}"
             options = [f"--label={self._label}", *["--cgroups=enabled"] * clients.detaches_in_own_cgroup(command)]
             options += [f"--name={self._name}"] if self._name not in ("", clients.name_in(command)) else []
-            command = clients.with_option(command, *options)
+            command = clients.with_option(command, *options, *clients.host_name_options(command, self._service.volume))
         self.members.note_clients([tuple(command)] if clients.before_image(command) else [])
         return command
 

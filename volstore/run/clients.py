@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import itertools
 import os
 import re
 import shlex
 import shutil
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
 from volstore.linux.process import cgroups
@@ -19,7 +18,6 @@ from volstore.run.service import Service
 _SOURCE = re.compile(r"(?:^| )(?:-[ditPq]*v[ =]?|--volume[ =]|--mount[ =](?:\S*,)?(?:src|source)=)([\w.-]+)")
 _BUILT_IN_NETWORK = re.compile(r"(bridge|default|host|none|private|pasta|slirp4netns|container|ns)(:.*)?")
 _POLICY = re.compile(r" --restart[ =](always|unless-stopped|on-failure)")
-_SECRET = re.compile(r"\b([A-Z_]*(?:PASSWORD|PASSWD|SECRET|SECRET_KEY|TOKEN))=(?![\s$]|[\"']\$|$)")
 _VERB = r"\b(?:run|start|(?<!network )(?<!volume )create|compose)"
 _STARTS = re.compile(rf"(?<![\w.-])(docker|podman)(?:-compose|[\s\"'}}].*?{_VERB})\b", re.I)
 _MOST_SCRIPTS, _LONGEST_SCRIPT = 16, 1 << 16
@@ -30,21 +28,20 @@ def before_image(command: Sequence[str]) -> Sequence[str]:
     return command[: -len(rest)] if command and (rest := images.from_image_on(command)) else ()
 
 
-def _values_of(command: Sequence[str], *names: str) -> list[str]:
+def values_of(command: Sequence[str], *names: str) -> list[str]:
     """Return the values that a `docker run` or `podman run` gives to an option with one of these names."""
-    words = [part for word in before_image(command) for part in (word.split("=", 1) if word[:2] == "--" else [word])]
-    return [value for name, value in itertools.pairwise(words) if name in names]
+    return [value for name, value in images.taken_apart(command)[0] if name in names]
 
 
 def name_in(command: Sequence[str]) -> str:
     """Return the name that a `docker run` or `podman run` gives to its container, or ""."""
-    return next(reversed(_values_of(command, "--name")), "")
+    return next(reversed(values_of(command, "--name")), "")
 
 
 def networks_in(command: Sequence[str]) -> list[str]:
     """Return the networks that must have been made before a `docker run` or `podman run` can start."""
     found: list[str] = []
-    for value in _values_of(command, "--network", "--net"):
+    for value in values_of(command, "--network", "--net"):
         # Docker's long form is "name=front,alias=db". podman takes "front:ip=10.0.0.2", and "front,back".
         named = re.findall(r"(?:^|,)name=([^,]+)", value) or value.partition(":")[0].split(",")
         found += [] if _BUILT_IN_NETWORK.fullmatch(value) else named
@@ -81,18 +78,20 @@ def without_unsafe_policy(command: Sequence[str], volumes: Collection[str]) -> S
 def detaches_in_own_cgroup(command: Sequence[str]) -> bool:
     """Return whether a `podman run` would leave its container in the command's cgroup, which ends with the command."""
     is_detached = any(re.fullmatch("-[itPq]*d[itPq]*|--detach(=true)?", word) for word in before_image(command))
-    return is_detached and "split" in _values_of(command, "--cgroups")
+    return is_detached and "split" in values_of(command, "--cgroups")
 
 
-def doubts_about(service: Service) -> Iterator[str]:
-    """Describe what a unit with this command line would do against its owner's likely wishes."""
-    if secret := _SECRET.search(" ".join(service.command)):
-        yield f"every user of this host can read {secret[1]} in the command line: pass it in a file, as with --env-file"
-    if service.may_differ and before_image(service.command):
-        yield (
-            "with --may-differ, this host also serves if its container has another folder or path than the last "
-            "holder's, which may be empty: check the mounts, and try a move"
-        )
+def host_name_options(command: Sequence[str], volume: str) -> list[str]:
+    """Return the option that gives a service's container the same host name in each turn, unless the command chooses
+    where that name comes from. The prefix keeps the name from hiding another container or host."""
+    shared = "host$|container:" if Path(command[0]).name == "docker" else "host$"
+    is_shared = any(re.match(shared, network) for network in values_of(command, "--network", "--net"))
+    is_chosen = is_shared or values_of(command, "-h", "--hostname", "--uts", "--pod", "--pod-id-file")
+    return [] if is_chosen else [f"--hostname={host_name_of(volume)}"]
+
+
+def host_name_of(volume: str) -> str:
+    return re.sub("[^a-z0-9]+", "-", f"volstore-{volume}".lower())[:63].strip("-")
 
 
 def with_option(command: Sequence[str], *options: str) -> Sequence[str]:

@@ -29,7 +29,7 @@ _COMPOSE_OPTIONS = {"--file": "config_files", "--env-file": "environment_file", 
 """For each option that chooses a project, the end of the label in which Compose notes the option's value."""
 
 
-def _json_in(text: str) -> Any:
+def json_in(text: str) -> Any:
     """Return the JSON value in a program's output, which may also have lines with warnings. Raises ValueError."""
     start = re.search(r"^[\[{]", text, re.MULTILINE)
     return json.JSONDecoder().raw_decode(text, start.start() if start else 0)[0]
@@ -87,7 +87,7 @@ class Engines:
                 complain(f"Warning: the container {some[0].id[:12]} is damaged: remove it with {engine} rm")
             return []
         try:
-            return [facts_in(engine, shown) for shown in _json_in(text)]
+            return [facts_in(engine, shown) for shown in json_in(text)]
         except (ValueError, LookupError, TypeError) as error:
             raise OSError(f"the output of {engine} inspect can't be read: {error!r}") from None
 
@@ -145,7 +145,7 @@ class Engines:
         news = self._news
         if id not in news.digests:
             try:
-                shown = _json_in(await self.ask(engine, "image", "inspect", id))[0]
+                shown = json_in(await self.ask(engine, "image", "inspect", id))[0]
                 settings = [(shown.get("Config") or {}).get(key) or [] for key in ("Env", "Entrypoint", "Cmd")]
                 content = [shown["RootFS"]["Layers"], datetime.fromisoformat(shown["Created"]).timestamp(), settings]
             except (OSError, ValueError, LookupError, TypeError):  # A container's image may have been deleted.
@@ -171,7 +171,7 @@ class Engines:
             return Plan()
         text = await self.run([*command.prefix, "config", "--format=json", *command.parts])
         try:
-            config = _json_in(text)
+            config = json_in(text)
             parts = command.parts if "--no-deps" in self._service.command else tuple(config["services"])
             project = Project(config["name"], parts if command.parts else ())
             return plan_of(project, config, self._service.paths)

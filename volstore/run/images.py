@@ -1,13 +1,10 @@
-"""Finds out which versions of the service's images this host would start, and fetches those that it lacks."""
+"""Finds out which versions of the service's images this host would start."""
 
 from __future__ import annotations
 
 import re
-import subprocess
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
-
-from volstore.run.service import Service
 
 _SWITCH = re.compile(
     "-[ditPq]+|--(detach|disable-content-trust|env-host|http-proxy|init|interactive|no-[a-z]+|oom-kill-disable|passwd"
@@ -23,15 +20,20 @@ def named_in(command: Sequence[str]) -> list[str]:
 
 def from_image_on(command: Sequence[str]) -> list[str]:
     """Return the image of a `docker run` or `podman run` and the arguments after it, or [] for any other command."""
-    words = iter(command[2:] if "container" in command[1:2] else command[1:])
+    return taken_apart(command)[1]
+
+
+def taken_apart(command: Sequence[str]) -> tuple[list[tuple[str, str]], list[str]]:
+    """Return the options of a `docker run` or `podman run` that have values, and the words from the image on."""
+    words, options = iter(command[2:] if "container" in command[1:2] else command[1:]), list[tuple[str, str]]()
     if Path(command[0]).name not in ("docker", "podman") or next(words, "") != "run" or "--rootfs" in command:
-        return []
+        return [], []
     for word in words:
         if not word.startswith("-"):
-            return [word, *words]
-        if re.fullmatch(r"--[\w-]+|-[ditPq]*\w", word) and not _SWITCH.fullmatch(word):
-            next(words, "")
-    return []
+            return options, [word, *words]
+        if (found := re.fullmatch(r"(?s)(--[\w-]+|-[ditPq]*\w)(=?)(.*)", word)) and not _SWITCH.fullmatch(found[1]):
+            options.append((re.sub(r"^-\w*(\w)$", r"-\1", found[1]), found[3] or ("" if found[2] else next(words, ""))))
+    return [], []
 
 
 def short_name(name: str) -> str:
@@ -61,22 +63,3 @@ def versions(of_holder: Collection[str], own: Collection[str], ids: Mapping[str,
         if name not in own and (instead := others.get(repository(name))):
             found[name] = ids.get(instead, instead)
     return found
-
-
-def pull_missing(service: Service) -> str:
-    """Pull the images of the service that this host lacks, and show the progress. Returns why that has failed, or
-    "". An image that is here already stays as it is, because a newer version would differ from the holder's."""
-    engine, command, names = service.command[0], service.compose, named_in(service.command)
-    if command is not None and "compose" in command.prefix[1:2]:
-        asked, variables = [*command.prefix, "config", "--images", *command.parts], service.variables(service.paths)
-        listed = subprocess.run(asked, capture_output=True, text=True, errors="replace", env=variables)
-        if listed.returncode:
-            return f"the Compose file can't be read: {listed.stderr.strip()}"
-        names = listed.stdout.split()
-    failed = [
-        name
-        for name in sorted(set(names))
-        if subprocess.run([engine, "image", "inspect", "--", name], capture_output=True).returncode
-        and subprocess.run([engine, "pull", "--", name]).returncode
-    ]
-    return f"these images can't be pulled: {', '.join(failed)}" if failed else ""

@@ -133,20 +133,6 @@ def _other_paths(view: View) -> Iterator[Verdict]:
             yield _found(view, each, place, text, f"other {place}")._replace(lacking=[volume])
 
 
-def _folders_around(view: View) -> Iterator[Verdict]:
-    """An image's VOLUME says where its data lies. Find a folder of the host at such a path, which has the service's
-    path somewhere inside, as after a slip in a bind."""
-    for each in view.containers:
-        volumes, targets = view.volumes_in(each), {str(Path(one["Destination"])): one for one in each.mounts}
-        folders = [at for at, one in targets.items() if at in each.declared and one.get("RW") and not one.get("Name")]
-        # A volume that shows without a mount of its own has come along with a folder around it.
-        for point in (one for one in _strays(each, volumes) if one not in targets):
-            if place := next((one for one in folders if _is_in(point, [one])), ""):
-                text = f"the container {each.name} has a folder of this host at {place}, and volume {volumes[point]}"
-                verdict = _found(view, each, place, f"{text} only at {point}", f"around {place}")
-                yield verdict._replace(would_delete=False)
-
-
 def _filled_unnamed_volumes(view: View) -> Iterator[Verdict | None]:
     """Find an unnamed volume with files, in a container that has the service's volume at a path of no VOLUME. A new
     image that fills such a volume around the last holder's path has begun afresh, as PostgreSQL 18 does after 17."""
@@ -173,7 +159,6 @@ _RULES: Sequence[Callable[[View], Iterator[Verdict | None]]] = (
     _hidden_folders,
     _unmounted_volumes,
     _other_paths,
-    _folders_around,
     _filled_unnamed_volumes,
 )
 

@@ -10,12 +10,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-import os
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any
 
 from volstore.linux.engines import containers
 from volstore.linux.engines.compose import PROJECT_LABEL, Project
@@ -50,16 +48,9 @@ class _Record:
     crashes: list[float] = field(default_factory=list)
     shown: dict[str, str] | None = None
     """The container's entry in placement's `View.shown`, once the kernel has shown the container."""
-    left_behind: Sequence[str] = ()
     filled: set[str] = field(default_factory=set)
     """The names of its unnamed volumes that have files."""
     layer: Layer = field(default_factory=Layer)
-
-
-def _described(each: Facts, mount: Mapping[str, Any]) -> str:
-    if mount in each.unnamed_volumes:
-        return f"the unnamed volume at {mount['Destination']}"
-    return f"the volume {mount['Name']}" if mount.get("Name") else f"the folder {mount['Source']}"
 
 
 class Survey:
@@ -264,26 +255,12 @@ class Survey:
         return record
 
     def _note_mounts(self) -> None:
-        """Ask the kernel what each new container has of the volumes, and of this host's own disks."""
+        """Ask the kernel what each new container has of the volumes."""
         new = {id: each for id, each in self._records.items() if each.facts.status == "running" and each.shown is None}
         for running in containers.every() if new else ():
             if (record := new.get(running.container)) is not None:
                 shown = self._running.directories_in(running).items()
                 record.shown = {at: str(self._volumes[place] / part) for at, (place, part) in shown}
-                points = containers.points_on_host(running, self._running.places)
-                record.left_behind = [
-                    _described(record.facts, mount)
-                    for mount in record.facts.mounts
-                    if mount.get("RW") and str(Path(mount["Destination"])) in points and self._stays(mount)
-                ]
-
-    def _stays(self, mount: Mapping[str, Any]) -> bool:
-        """Return whether a mount from this host's disks is for data. A single file is a setting or a socket, and a
-        parent of the service's paths is there for their sake."""
-        if mount.get("Name"):
-            return mount.get("Driver") == "local"
-        is_parent = any(Path(place.directory).is_relative_to(mount["Source"]) for place in self._running.places)
-        return not is_parent and os.path.isdir(mount["Source"])  # noqa: PTH112  # Path.is_dir may raise.
 
     async def _look_for_files(self) -> None:
         """Look into the containers' unnamed volumes, and into the service's volumes, until they have files. A volume of
@@ -305,7 +282,7 @@ class Survey:
             if now - self._began_at < FRESH_SECONDS and news.used.items() <= news.holders_images.items():
                 news.used = news.holders_images  # The other containers may not have been made yet.
             news.mounts = {at: what for each in parts for at, what in self._data_of(each).items()}
-            news.left_behind = sorted({each for record in own for each in record.left_behind})
+            news.containers = [(record.facts, record.shown) for record in own if record.shown is not None]
         trouble = next(filter(None, (troubles.trouble_of(self._life_of(record)) for record in own)), "")
         self._troubled_at = min(self._troubled_at, now) if trouble else math.inf
         news.crashing = "" if is_changing and now - self._troubled_at < patience(self._service.health) else trouble

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from volstore.cli_common.output import Failed, complain, echo
 from volstore.common.private_files import replace_private, sync_folder
+from volstore.common.programs import SYSTEM_PATH
 from volstore.linux.engines.containers import cgroup_of
 from volstore.run.service import Service
 from volstore.setup.services import MARK, NEEDRESTART, RUN_PREFIX, UNITS, is_marked, output_of
@@ -84,6 +85,10 @@ def _for_shell(word: str) -> str:
     )
 
 
+def _given_variables(directory: Path) -> dict[str, str]:
+    return {"PWD": str(directory), "HOME": pwd.getpwuid(0).pw_dir}
+
+
 def install_line(namespace: str, volume: str) -> str:
     """Return the shell's line that installs a service as this host has it, or "" unless `volstore service install` has
     written its unit here. The unit may have been stopped, and it has the newest command line that was installed."""
@@ -123,7 +128,7 @@ class RunUnit:
             raise Failed(f"Error: a unit can't have the working directory {str(directory)!r}: change to another")
         hook_seconds = max(60, service.stop_seconds) if service.on_stop else 0
         # Compose files often have ${PWD} or ~, and systemd sets neither. It expands no $ in this setting.
-        given = f"PWD={directory}", f"HOME={pwd.getpwuid(0).pw_dir}"
+        given = (f"{name}={value}" for name, value in _given_variables(directory).items())
         variables = " ".join(_quoted(each).replace("$$", "$") for each in given)
         filled = _TEXT.format(
             name=self._service_name,
@@ -136,6 +141,12 @@ class RunUnit:
             stop_seconds=2 * service.stop_seconds + hook_seconds + 60,
         )
         return filled + MARK
+
+    def variables(self, directory: Path) -> dict[str, str]:
+        """Return the variables that the unit will have, with those that a drop-in gives to an installed unit."""
+        shown = shlex.split(self.shown("Environment").get("Environment", "")) if self.file.exists() else []
+        given = {} if self.lacks_variables() else _given_variables(directory)
+        return {"PATH": SYSTEM_PATH} | {name: value for name, _, value in (one.partition("=") for one in shown)} | given
 
     def lacks_variables(self) -> bool:
         """Tell whether 0.5.0 has written the unit, without PWD and HOME. They would move its project's paths."""

@@ -175,11 +175,12 @@ def run(socket_path: Path, **given: Any) -> int:
     """
     import asyncio
 
+    from volstore.layout.gathering import watch
     from volstore.run.runner import Runner
     from volstore.setup.run_unit import own_file
 
     service = checked_service(**given)
-    status = asyncio.run(Runner(socket_path, service, own_file()).run())
+    status = asyncio.run(Runner(socket_path, service, watch, own_file()).run())
     if -status in _CLEAN_SIGNALS:
         signal.signal(-status, signal.SIG_DFL)
         signal.raise_signal(-status)

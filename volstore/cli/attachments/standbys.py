@@ -15,7 +15,7 @@ from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import command_line, printable
 
 _STANDBYS = "/v1/standbys"
-_NO_HINDRANCES = "service-failing", "data-misplaced", "volume-empty", "data-stranded"
+_NO_HINDRANCES = "service-failing", "data-misplaced", "volume-empty", "data-stranded", "unsafe-layout"
 """A move that has begun never waits because of these problems."""
 _TELL_SECONDS = 0.7
 """After so many seconds a move tells the user what it waits for. It then checks that again at the same interval."""
@@ -93,7 +93,7 @@ def _about_data(client: SyncClient, volume_id: str) -> list[str]:
         if error.status not in (403, 404):  # The move itself will say what is wrong.
             raise
         return []
-    return [one["Text"] for one in problems if one["Kind"] in ("data-misplaced", "volume-empty", "left-behind")]
+    return [one["Text"] for one in problems if one["Kind"] in ("data-misplaced", "volume-empty", "unsafe-layout")]
 
 
 def _standby(client: SyncClient, rows: list[dict[str, Any]], given: str) -> str:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -54,6 +53,9 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
     """Write and start the systemd unit volstore-run-VOLUME, which runs `volstore run` with these arguments. Type the
     same command on each host that shall be able to run the service.
 
+    This refuses a docker run, podman run or Compose project whose data would stay on this host, and a password in the
+    command line. The refusal says what to change.
+
     COMMAND runs in the present directory, with PWD and HOME but no other variables of your shell. Repeat this
     command to update the unit. A service that runs on this host isn't restarted, and takes the new command line up
     when it has moved or was stopped.
@@ -62,8 +64,8 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
     a file open for writing in its own layer. The service then goes on running, and the error says how to save that
     data.
     """
-    from volstore.run.clients import doubts_about, engines_in, text_of
-    from volstore.run.images import pull_missing
+    from volstore.cli.attachments.unsafe_services import refuse_unsafe, with_host_name
+    from volstore.run.clients import before_image, engines_in, text_of
     from volstore.setup.services import program_for_units
 
     with _unit_of(given["namespace"], given["volume"]) as unit:
@@ -74,24 +76,21 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
             for option in ctx.command.params
             if option.name and ctx.get_parameter_source(option.name) == click.core.ParameterSource.ENVIRONMENT
         ]
-        command = [str(program_for_units()), "run", *from_variables, *ctx.meta[_TYPED]]
+        typed, service = with_host_name(ctx.meta[_TYPED], service, unit)
+        command = [str(program_for_units()), "run", *from_variables, *typed]
         text = unit.text(service, command, directory)
         if _runs_here(socket_path, service) and not unit.file.exists():
             raise Failed(
                 f"Error: another unit or a shell runs the service {service.volume} on this host. Stop and disable that "
                 "unit first, which moves the service to a standby"
             )
-        for doubt in doubts_about(service):
-            complain(f"Warning: {doubt}")
-        if "docker" in (engines := engines_in(text_of(service))) and _is_docker_unrecognized():
+        engines = engines_in(text_of(service))
+        refuse_unsafe(service, unit.variables(directory), uses_docker="docker" in engines)
+        if service.may_differ and before_image(service.command):
             complain(
-                "Warning: Docker answers, but volstore doesn't recognize its daemon, because /run/docker.pid doesn't "
-                "name it, as with Ubuntu's snap. So volstore can't compare images, free a container's name, or keep "
-                "Docker from starting an earlier container beside the service. Install Docker from the package "
-                "docker.io or docker-ce"
+                "Warning: with --may-differ, this host also serves if its container has another folder or path than "
+                "the last holder's, which may be empty: check the mounts, and try a move"
             )
-        if why := pull_missing(service):
-            complain(f"Warning: this host may lack images of the service, because {why}")
         if service.compose and unit.lacks_variables():
             complain("Warning: this unit still gets neither PWD nor HOME. For those, uninstall the service first")
         unit.enable(text)
@@ -174,19 +173,6 @@ def _check_surroundings(service: Service, directory: Path) -> None:
         raise Failed(f"Error: the unit would start in {directory}, which a boot removes: change to another directory")
 
 
-def _is_docker_unrecognized() -> bool:
-    """The question may start a Docker that was stopped, as the service's command is about to do anyway."""
-    from volstore.linux.engines.containers import docker_daemon
-
-    if docker_daemon() is not None:
-        return False
-    try:
-        subprocess.run(["docker", "version"], capture_output=True, timeout=_QUEUE_SECONDS, check=True)
-    except (OSError, subprocess.SubprocessError):  # The command itself will say why Docker doesn't answer.
-        return False
-    return docker_daemon() is None
-
-
 def _runs_here(socket_path: Path, service: Service) -> bool:
     return any(
         hold["Kind"] == "run"
@@ -218,7 +204,7 @@ def _tell_difference(socket_path: Path, service: Service) -> None:
 
 
 def _tell_verdict(socket_path: Path, service: Service) -> None:
-    """Wait until the run has looked at its containers and volumes, and say which data would move with the service."""
+    """Wait until the run has looked at its containers and volumes, and say whether the data lies on those."""
 
     def is_final(found: Line) -> bool:
         return bool(found["Misplaced"] or found.get("IsSettled") or not found["IsDue"])
@@ -239,10 +225,6 @@ def _tell_verdict(socket_path: Path, service: Service) -> None:
         )
     else:
         echo("Its containers mount its volumes")
-    if left_behind := found.get("LeftBehind"):
-        complain("Warning: its containers can also write to these places, which stay behind on this host at a move:")
-        for place in left_behind:
-            complain(f"  {place}")
 
 
 def _warn_of_former_command(service: Service, misplaced: str) -> None:

@@ -36,7 +36,7 @@ from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import absence, node_name, obstacle_of, power_off_advice, without_old_releases
 from volstore.protocol.service_states import MAINTENANCE, RUNNING
 from volstore.protocol.volume_users import listed
-from volstore.protocol.work import EMPTY
+from volstore.protocol.work import EMPTY, PLACES_CURE
 
 SERVICE_DOWN = declare("service-down", PROBLEM, "A service should run, and doesn't work.", IN_TEXT)
 SERVICE_FAILING = declare("service-failing", PROBLEM, "A service fails repeatedly.", IN_TEXT)
@@ -84,11 +84,12 @@ CONTAINER_DISARMED = declare(
     "Or let it mount the volume read-only. This notice ends after a week.",
 )
 _DISARMED_NANOSECONDS = 7 * 86400 * 10**9
-LEFT_BEHIND = declare(
-    "left-behind",
-    NOTICE,
-    "Some of a service's files wouldn't move.",
-    "If the service needs those files after a failover, put them on one of its volumes. Or mount them read-only.",
+UNSAFE_LAYOUT = declare(
+    "unsafe-layout",
+    PROBLEM,
+    "A service could lose or leak data, so that `service install` would refuse it.",
+    "Make these changes on each host, and repeat the service's volstore service install there, which lists all that is "
+    f"left. The changes take effect at the service's next start. {PLACES_CURE}",
 )
 LONG_MAINTENANCE_HOURS = 4
 _END_MAINTENANCE = "When the work is done, run `volstore service start {volume}`."
@@ -170,6 +171,7 @@ def of_service(state: State, key: Key, now: int) -> Iterator[Problem]:
     if service is None:
         return
     yield from _of_leftovers(state, key, service, now)
+    yield from _of_layouts(state, key, service)
     if isinstance(service, FullService) and service.desired != RUNNING:
         yield from _of_maintenance(state, key, service, now) if service.desired == MAINTENANCE else ()
         return
@@ -245,6 +247,18 @@ def _of_leftovers(state: State, key: Key, service: Service, now: int) -> Iterato
         yield Problem(CONTAINER_DISARMED, text, disarmed[0].node_id, "", *key)
 
 
+def _of_layouts(state: State, key: Key, service: Service) -> Iterator[Problem]:
+    """Hosts that have the same flaws share one problem."""
+    nodes: dict[tuple[str, ...], list[str]] = {}
+    for row in state.standbys.of_volume(*service.key):
+        if flaws := (inventory_of(row) or Inventory()).left_behind:
+            nodes.setdefault(flaws, []).append(row.node_id)
+    for flaws, ids in nodes.items():
+        hosts = f"node{'s' if ids[1:] else ''} {listed(sorted(node_name(state, id) for id in ids))}"
+        text = f"the service on volume {label(key)} could lose or leak data on {hosts}: {'; '.join(flaws)}"
+        yield Problem(UNSAFE_LAYOUT, text, min(ids), "", *key)
+
+
 def _of_containers(state: State, key: Key, service: Service, holder: Standby, *, fails: bool) -> Iterator[Problem]:
     name, host = f"the service on volume {label(key)}", node_name(state, holder.node_id)
     found = inventory_of(holder) or Inventory()
@@ -259,9 +273,6 @@ def _of_containers(state: State, key: Key, service: Service, holder: Standby, *,
     elif remarks_of(holder).is_empty and EMPTY not in declared_service(service).accepted:
         text = f"{name} has no file on its volumes, although its containers run on node {host}"
         yield Problem(VOLUME_EMPTY, text, holder.node_id, "", *key)
-    if found.left_behind:
-        text = f"{name} can write to {listed(found.left_behind)}, which would stay behind on node {host}"
-        yield Problem(LEFT_BEHIND, text, holder.node_id, "", *key)
 
 
 def _of_standbys(state: State, key: Key, holder: Standby, rows: list[Standby], *, automatic: bool) -> Iterator[Problem]:

@@ -35,7 +35,6 @@ ENGINE_SECONDS = 2.0
 """How long an engine gets to end frozen containers before they are killed without it."""
 _CONTAINER_CGROUP = re.compile(r"\b(docker|libpod)(?:-payload)?[-/]([0-9a-f]{64})\b")
 _LOCAL_VOLUME = re.compile(r"/volumes/[^/]+/_data$")
-_ON_A_DISK = frozenset(("ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs", "vfat", "exfat", "overlay"))
 
 Run = Callable[[Sequence[str], float], Awaitable[object]]
 """A function that runs a program for at most so many seconds. It raises OSError if the program fails."""
@@ -178,15 +177,6 @@ def mounts_of(container: Running, places: Collection[Place]) -> list[Mount]:
     """Return a container's mounts of the places' volumes, however it has got them, for example by a volume's name."""
     mounts = all_mounts(container)
     return [mount for place in places for mount in _own_mounts_of(container, place, mounts)]
-
-
-def points_on_host(container: Running, places: Collection[Place]) -> set[str]:
-    """Return the mount points in a container that show something of this host's disks, other than the places."""
-    return {
-        mount.point
-        for mount in all_mounts(container)
-        if mount.fs_type in _ON_A_DISK and not any(_shows(mount, place) for place in places)
-    }
 
 
 def _sources(pid: int) -> list[str]:

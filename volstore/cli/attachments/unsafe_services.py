@@ -1,0 +1,96 @@
+"""What `volstore service install` does about a service that could lose or leak data, before it writes the unit."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from volstore.cli_common.output import Failed, FailedInLines, echo
+from volstore.layout.gathering import Review, engine_of
+from volstore.layout.rules import NO_PATH, Flaw
+from volstore.linux.engines.containers import docker_daemon
+from volstore.linux.process.workload import ExitError
+from volstore.protocol.work import PLACES_CURE
+from volstore.run import clients
+from volstore.run.service import Service
+from volstore.setup.run_unit import RunUnit
+
+_ASK_SECONDS = 60.0
+
+
+def with_host_name(typed: Sequence[str], service: Service, unit: RunUnit) -> tuple[Sequence[str], Service]:
+    """Return the arguments and the service with a lasting host name, if the container uses the host's network.
+
+    `volstore run` names any other container itself. But this container has had the host's name so far, under which its
+    data may lie. So only a new unit gets the name, and a unit that has got it keeps it.
+    """
+    command, name = service.command, clients.host_name_of(service.volume)
+    options = f"--hostname={name}", f"--add-host={name}:127.0.0.1"  # The container has the host's /etc/hosts.
+    is_unnamed = not clients.values_of(command, "-h", "--hostname", "--uts", "--pod", "--pod-id-file")
+    if not (is_unnamed and "host" in clients.values_of(command, "--network", "--net")):
+        return typed, service
+    if tuple(typed[-len(command) :]) != tuple(command) or (
+        unit.file.exists() and options[0] not in unit.file.read_text()
+    ):
+        return typed, service
+    echo(f"The container gets the host name {name} on every host. To choose another, give it --hostname")
+    named = tuple(clients.with_option(command, *options))
+    return (*typed[: -len(command)], *named), replace(service, command=named)
+
+
+def refuse_unsafe(service: Service, variables: Mapping[str, str], *, uses_docker: bool) -> None:
+    """Pull the images that this host lacks, and raise Failed if the service has a flaw. `variables` are the unit's. An
+    image that is here already stays as it is, because a newer version would differ from the holder's."""
+    engine, own = engine_of(service), service.own_variables({id: path or NO_PATH for id, path in service.paths.items()})
+
+    async def run(command: Sequence[str]) -> str:
+        return _output_of(command, {**variables, **own})
+
+    if uses_docker:
+        _check_docker()
+    try:
+        flaws = asyncio.run(Review(service, run, lambda image: subprocess.run([engine, "pull", "--", image])).flaws())
+    except OSError as error:
+        raise Failed(f"Error: the service can't be checked, so it isn't installed: {error}") from None
+    if flaws:
+        raise FailedInLines(_refusal(flaws))
+
+
+def _refusal(flaws: Sequence[Flaw]) -> str:
+    lines = ["Error: the service isn't installed, because it could lose or leak data:"]
+    lines += [f"- {flaw.what}.\nCure: {flaw.cure}." for flaw in flaws]
+    return "\n".join([*lines, *[PLACES_CURE] * any(flaw.is_place for flaw in flaws)])
+
+
+def _output_of(command: Sequence[str], variables: Mapping[str, str] | None = None) -> str:
+    try:
+        done = subprocess.run(
+            command, capture_output=True, text=True, errors="replace", env=variables, timeout=_ASK_SECONDS
+        )
+    except subprocess.TimeoutExpired:
+        raise OSError(f"{' '.join(command)} doesn't answer") from None
+    if done.returncode:
+        raise ExitError(f"{' '.join(command)} has failed: {done.stderr.strip()}")
+    return done.stdout
+
+
+def _check_docker() -> None:
+    """Start a Docker that doesn't run, as the unit is about to do, and refuse a daemon that volstore can't see."""
+    if docker_daemon() is None:
+        _succeeds("systemctl", "start", "docker.service")  # If Docker stays down, the next question says so.
+    if docker_daemon() is None and _succeeds("docker", "version") and docker_daemon() is None:
+        raise Failed(
+            "Error: Docker answers, but volstore doesn't recognize its daemon, because /run/docker.pid doesn't name "
+            "it, as with Ubuntu's snap. So volstore couldn't keep Docker from starting an earlier container as a "
+            "second writer. Install Docker from the package docker.io or docker-ce"
+        )
+
+
+def _succeeds(*command: str) -> bool:
+    try:
+        _output_of(command)
+    except OSError:
+        return False
+    return True
