@@ -338,6 +338,8 @@ def test_a_host_whose_agent_was_stopped_is_fenced_only_once_it_has_lost_power():
         world.hosts["h1"].stop_agent_in_order()
         world.pass_(600)
         assert (len(world.state.failover.fences), "systemctl start volstore-node" in health(world)) == (0, True)
+        world._operators_word(world.hosts["h1"])
+        assert not world.state.attachments.host("h1").fenced
         world.hosts["h1"].power_off()
         world.pass_(15)
         assert fenced(world) == ["h1"]

@@ -170,6 +170,9 @@ def run(socket_path: Path, **given: Any) -> int:
     code. After a move, a drain, a fence or a failed check it waits again instead. With PATH -, the volume is mounted
     only where the node agent has it. COMMAND finds the directory in $VOLSTORE_PATH.
 
+    Unless this is the main process of a service's unit, it is a one-off job. A job is refused while another container
+    with the job's image can write the volume, unless the job mounts the volume read-only.
+
     SIGTERM stops COMMAND by --stop-signal. INT, QUIT, HUP, USR1, USR2 and WINCH are passed on. Exit codes of its own: 0
     stopped as a standby, 1 the volume can't be used here, 126 COMMAND can't be run, 127 it isn't found.
     """
