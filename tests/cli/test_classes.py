@@ -88,7 +88,8 @@ async def test_a_bad_file_is_refused_with_its_fault(cli, registry, text, fault):
     "line",
     [
         'failover = "automatic"',
-        'backup_pause = "10s"',
+        'backup_pause = "30s"',
+        'backup_pause = "never"',
         'snapshot_schedule { every = "6h", keep = "168h" }',
     ],
 )

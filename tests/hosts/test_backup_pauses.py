@@ -91,6 +91,28 @@ def test_a_container_that_podman_would_kill_as_unhealthy_is_not_paused(backups):
     a.sh("podman kill bank; podman rm -f bank")
 
 
+@pytest.mark.parametrize("mode", ["journal", "wal"])
+def test_the_default_backup_of_a_busy_service_is_restored_whole(backups, mode):
+    (a, _), lab, volume = backups.hosts, backups.lab, f"shop-{mode}"
+    lab.volstore("class", "apply", "-", input='class "shops" { plugin_id = "dir" }')
+    lab.volstore("volume", "create", volume, "--class", "shops")
+    a.write(f"/etc/{volume}.sh", BANK.format("/srv/shop", mode))
+    a.sh(f"volstore service install {volume} /srv/shop -- /bin/sh /etc/{volume}.sh")
+
+    def changed():
+        return a.run("stat -c %y /srv/shop/db").stdout
+
+    until(lambda: "ready" in a.journal(f"volstore-run-{volume}"), "the database is filled")
+    assert backups.make(volume) == ""
+    before = changed()
+    until(lambda: changed() != before, "the service goes on writing")
+    a.sh(f"systemctl stop volstore-run-{volume}")
+    a.sh(f"volstore volume create {volume}-copy --from-backup {volume}", 300)
+    check = "import sys; from bank import is_sound; print(is_sound('/srv/copy/db'))"
+    checking = f'env PYTHONPATH=/opt/source/tests/plugins/dir python3 -B -c "{check}"'
+    assert a.sh(f"volstore run {volume}-copy /srv/copy -- {checking} 2>/dev/null") == "True\n"
+
+
 def test_a_service_is_paused_without_a_failover_and_moves_in_the_middle_of_a_pause(backups):
     """Both the command and its container write. The health check fails in a pause, and one failure would be enough."""
     a, b = hosts = backups.hosts

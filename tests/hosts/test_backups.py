@@ -92,7 +92,8 @@ def test_busy_databases_come_back_whole_in_a_new_cluster_and_with_plain_restic(l
     a.sh("systemd-run --quiet --unit lite -p Delegate=yes volstore run lite /srv/lite -- python3 /root/writer.py")
     until(lambda: a.run("test -e /run/lite-runs").returncode == 0, "SQLite is written")
 
-    assert "--pause" in a.sh("volstore volume backup create lite")
+    a.sh("volstore volume backup schedule lite --pause never")
+    assert "may be damaged" in a.sh("volstore volume backup create lite")
     for volume in ("lite", "pg"):
         a.sh(f"volstore volume backup schedule {volume} --pause 60s; volstore volume backup create {volume}")
     assert (states(lab, "lite"), states(lab, "pg")) == (["inconsistent", "good"], ["good"])

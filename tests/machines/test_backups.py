@@ -106,6 +106,7 @@ def back_up_sqlite(cluster, a, volume):
     serve(a, volume, f"sh -c '{bank} >/run/{volume}'")
     until(lambda: a.run(f"cat /run/{volume}").stdout == "ready\n", "the database runs")
     if "nfs" in volume:
+        cluster.sh(f"volstore volume backup schedule {volume} --pause never")
         cluster.sh(f"volstore volume backup create {volume}", timeout=1800)
         assert states(cluster, volume) == ["inconsistent"]
         cluster.sh(f"volstore volume backup schedule {volume} --pause 60s")
@@ -132,7 +133,8 @@ def back_up_postgresql(cluster, a, volume):
 
 
 def check_that_a_write_on_another_host_is_noticed(cluster, a):
-    cluster.sh("volstore volume create foreign --class nfs")
+    # With a pause, a second pass would find the volume at rest, and make a good backup.
+    cluster.sh("volstore volume create foreign --class nfs; volstore volume backup schedule foreign --pause never")
     a.sh("volstore mount foreign /srv/foreign; echo old >/srv/foreign/file; touch /run/stop; rm -f /run/stopped")
     cluster.sh("volstore volume backup create foreign --detach")
     until(lambda: a.run("test -e /run/stopped").returncode == 0, "the pass has begun")

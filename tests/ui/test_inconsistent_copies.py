@@ -34,6 +34,9 @@ def test_the_mark_follows_a_snapshot_into_its_volume(page: Page, host: Host, mon
     expect(page.get_by_role("row", name="busy")).to_contain_text("inconsistent")
 
     page.goto("#/volumes/default/busy")
+    press(card(page, "Snapshots"), "New volume")
+    expect(page.get_by_role("dialog")).to_contain_text("This snapshot is inconsistent")
+    page.keyboard.press("Escape")
     press(card(page, "Snapshots"), "Revert")
     expect(page.get_by_role("dialog")).to_contain_text("This snapshot is inconsistent")
     submit(page, {"Type busy": "busy"})

@@ -18,7 +18,7 @@ from volstore.cli_common.verbs import add_list
 from volstore.client import ClientError, SyncClient, segment
 from volstore.common.text import printable
 from volstore.common.units import format_duration, parse_duration
-from volstore.protocol.volume_facts import NEVER_PAUSE
+from volstore.protocol.volume_facts import DEFAULT_PAUSE
 
 _SAMPLE_HCL = """\
 # A class for `volstore class apply`. Only plugin_id is required.
@@ -174,8 +174,8 @@ def _losses(given: dict[str, Any], old: dict[str, Any], new: dict[str, Any]) -> 
     dropped = {name: value for name, value in old.items() if name not in given and value != new[name]}
     if dropped.get("Failover") == "automatic":
         yield 'failover = "automatic"', "its volumes then stay on a host that has died"
-    if (pause := dropped.get("BackupPause")) and pause != NEVER_PAUSE:
-        yield f'backup_pause = "{pause}"', "the backups of a running database may then be inconsistent"
+    if (pause := dropped.get("BackupPause")) and pause != DEFAULT_PAUSE:
+        yield f'backup_pause = "{pause}"', f"its backups may then freeze a volume's users for up to {DEFAULT_PAUSE}"
     if schedule := dropped.get("SnapshotSchedule"):
         every, keep = _duration(schedule["Every"]), _duration(schedule["Keep"])
         yield f'snapshot_schedule {{ every = "{every}", keep = "{keep}" }}', "its volumes then get no more snapshots"

@@ -362,8 +362,8 @@ class Client:
         progress: Progress | None = None,
     ) -> Volume:
         """Create a volume from a backup, and return it. `backup` is a backup's name, or a volume's ID for its newest
-        backup; an ID that several volumes have had is refused. With `revert`, the volume exists and gets a new disk,
-        and its former disk goes to the bin."""
+        backup; an ID is refused if that backup is inconsistent, or may be another volume's. With `revert`, the volume
+        exists and gets a new disk, and its former disk goes to the bin."""
         from volstore.client.rows import Volume
 
         body = {"Backup": backup, "Revert": revert, "Class": volume_class}

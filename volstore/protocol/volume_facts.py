@@ -65,6 +65,8 @@ BACKUP_THINNING = Fact("backup_thinning", level=12)
 BACKUP_EXCLUDE = Fact("backup_exclude", level=12, longest=1024)
 NEVER_PAUSE = "never"
 """With this `backup_pause`, the volume's users are never frozen, and health accepts its inconsistent backups."""
+DEFAULT_PAUSE = "10s"
+"""A backup may take this pause if neither the volume nor its class has a `backup_pause`."""
 LONGEST_PAUSE = 60
 """A volume or class may allow a pause of at most this many seconds."""
 CLASS = Fact("class", level=10, of_disk=True)

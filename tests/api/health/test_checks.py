@@ -83,18 +83,13 @@ def test_a_registry_without_hosts_has_no_notices_once_it_has_a_backup():
     assert list(of_cluster(seen(machine.state, asked=own, reports=[Report("s1", own)]))) == []
 
 
-def test_the_notices_of_backups_lead_to_a_consistent_backup():
+def test_the_notices_of_backups_lead_to_a_backup():
     saving = SavingFleet()
     saving.create("v")
     assert kinds(saving) == ["no-backup-target"]
     saving.set_up()
     assert kinds(saving) == ["no-backup"]
-    saving.busy.add("v")
     saving.save("first")
-    assert "last-backup-inconsistent" in kinds(saving)
-    saving.busy.clear()
-    saving.pass_(60)
-    saving.save("second")
     assert [problem for problem in of_cluster(seen(saving.state)) if problem.is_notice] == []
 
 

@@ -83,8 +83,8 @@ async def test_schedules_and_the_pause(password, run, cli, cluster):
     assert "every 12h" in await run("backup schedule --every 12h")
     assert "every 12h, kept for 720h (its namespace's)" in await run("backup schedule db --reset")
     cluster.restic.busy.add("db")
-    assert "schedule --pause 10s" in (await cli("volume", "backup", "create", "db")).stderr
-    assert (await cli("volume", "create", "copy", "--from-backup", "db")).stderr.count("may be damaged") == 1
+    assert "schedule --pause 60s" in (await cli("volume", "backup", "create", "db")).stderr
+    assert cluster.restic.given[-1].pause_seconds == 10
     assert (
         await cli("class", "apply", "--yes", "-", stdin=b'class "fast" {\nplugin_id = "p"\nbackup_pause = "9s"\n}')
     ).code == 0
@@ -96,7 +96,7 @@ async def test_the_last_reliable_backup_is_shown_beside_an_inconsistent_one(pass
     name = (await run("backup create db")).split()[2]
     assert "Reliable Backup" not in await run("backup schedule db")
     cluster.restic.busy.add("db")
-    assert "schedule --pause 10s" in (await cli("volume", "backup", "create", "db")).stderr
+    assert "may be damaged" in (await cli("volume", "backup", "create", "db")).stderr
     assert f"Reliable Backup = {name}, " in await run("backup schedule db")
     assert "Reliable Backup" not in await run("backup schedule db --pause never")
 
@@ -166,7 +166,52 @@ async def test_a_new_volume_of_the_same_name_is_told_apart(password, run):
     for verb in ("create", "revert"):
         _, earlier, present = (await run(f"{verb} db --from-backup db", code=1)).splitlines()
         assert ("4 B in 1 file(s)" in earlier, "empty" in present) == (True, True)
-    assert old in await run(earlier.partition("volstore volume ")[2])
+    assert old in await run(command_in(earlier))
+
+
+def command_in(line):
+    return line.partition("volstore volume ")[2]
+
+
+@pytest.mark.parametrize("verb", ["create copy", "revert db"])
+async def test_an_inconsistent_backup_is_restored_only_if_it_is_named_in_full(password, run, cli, cluster, verb):
+    good = (await run("backup create db")).split()[2]
+    cluster.restic.busy.add("db")
+    cluster.restic.contents["pid-1"] = "torn"
+    await cli("volume", "backup", "create", "db")
+    why, sound, torn = (await run(f"{verb} --from-backup db", code=1)).splitlines()
+    assert ("may be damaged" in why, good in sound, "inconsistent" in torn) == (True, True, True)
+    assert len(cluster.driver.disks) == 1
+    assert f"--from-backup={good}" in await run("restore db", code=1)
+    await run(command_in(sound))
+    named = await cli("volume", *command_in(torn).replace("copy", "second").split())
+    assert (named.code, named.stderr.count("may be damaged")) == (0, 1)
+    assert list(cluster.restic.contents.values()) == ["torn", "rows", "torn"]
+
+
+@pytest.mark.parametrize("name", ["db", "db/2"])
+@pytest.mark.parametrize("pause", ["10s", "never"])
+async def test_the_only_backup_is_not_restored_unnamed_if_it_is_inconsistent(password, run, cli, cluster, name, pause):
+    await run(f"backup schedule db --pause {pause}")
+    cluster.restic.busy.add("db")
+    await cli("volume", "backup", "create", "db")
+    for id, revert in (("copy", False), ("db", True)):
+        status, text = await cluster.admin(
+            "PUT", f"/v1/volume/csi/{id}/from-backup", {"Backup": name, "Revert": revert}
+        )
+        assert (status, "may be damaged" in text, len(text.splitlines())) == (409, True, 2)
+
+
+@pytest.mark.parametrize("verb", ["create copy", "revert db"])
+async def test_the_backup_of_a_deleted_volume_is_not_taken_for_that_of_its_successor(password, run, cluster, verb):
+    old = (await run("backup create db")).split()[2]
+    await run("delete db")
+    await run(f"create db --from-backup {old}")
+    await run("delete db")
+    await run("create db --class fast")
+    why, choice = (await run(f"{verb} --from-backup db", code=1)).splitlines()
+    assert ("no backup of the present volume db" in why, "an earlier volume" in choice) == (True, True)
+    assert old in await run(command_in(choice))
 
 
 async def test_a_damaged_repository_is_not_taken_for_an_earlier_volumes(password, run, cli, cluster):
@@ -262,7 +307,7 @@ async def test_another_clusters_backup_is_deleted_only_if_it_is_named(password, 
     assert not folder.backups
 
 
-@pytest.mark.parametrize("flaw", [{"files": 0}, {"consistent": False}, {"time": 2**33 - 1}, {}])
+@pytest.mark.parametrize("flaw", [{"files": 0}, {"time": 2**33 - 1}, {}])
 async def test_the_warning_about_the_newest_backup_names_the_last_sound_backup(password, cli, cluster, flaw):
     from_elsewhere(cluster, 1)
     from_elsewhere(cluster, 2, **flaw).repaired = set() if flaw else {"2" * 64}

@@ -134,7 +134,7 @@ async def test_a_deleted_volumes_disk_brings_its_settings_back_so_that_its_backu
 async def test_an_empty_backup_is_not_offered_in_the_place_of_one_with_files(saved, run, typed, cluster):
     cluster.restic.contents["pid-1"] = ""
     await run("backup create db")
-    (line,) = (line for line in (await run("restore db", code=1)).splitlines() if "the newest with files" in line)
+    (line,) = (line for line in (await run("restore db", code=1)).splitlines() if "the newest usable one" in line)
     await typed(line)
     assert cluster.restic.contents[disk_of(cluster)] == "rows"
 

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from tests.core.classes.helpers import minutes, schedule, taken
 from tests.core.classes.storage import Storage
 from tests.problems import of_registry, of_volume
+from volstore.api.volumes.ways_back import ways_back
 from volstore.core.lifecycle.commands import ReportCall, TakeSnapshots, WantedSnapshot
 from volstore.core.lifecycle.rows import is_inconsistent
 from volstore.core.schedules.rows import OFF
@@ -90,3 +91,14 @@ def test_the_three_newest_snapshots_stay_even_if_all_are_marked():
     schedule(storage, minutes(1, 1))
     storage.run(5 * 60)
     assert len(storage.snapshots()) == 3
+
+
+@pytest.mark.parametrize(("is_first_marked", "advised"), [(False, 0), (True, 1)])
+def test_the_way_back_is_a_marked_snapshot_only_if_there_is_no_other(is_first_marked, advised):
+    storage = Busy()
+    for name, storage.is_busy in (("first", is_first_marked), ("second", True)):
+        storage.done(TakeSnapshots("default", (WantedSnapshot("db", name),)))
+        storage.work()
+    (way,) = ways_back(storage.state, "default", "db")
+    assert way.command.endswith(storage.snapshots()[advised].id)
+    assert ("is inconsistent" in way.place) == is_first_marked

@@ -52,7 +52,7 @@ class Place:
 
 class Restic:
     """`disk_of` gives the external ID of a volume, by namespace and ID. `contents` has what each disk holds, and a disk
-    without an entry has no files. The files of the `busy` volumes keep changing."""
+    without an entry has no files. The files of the `busy` volumes keep changing, and need a pause of 20 s."""
 
     def __init__(self, disk_of, places=None):
         self.disk_of, self.places = disk_of, {} if places is None else places
@@ -122,7 +122,7 @@ class Restic:
             source=given.source,
             size=len(content),
             files=int(bool(content)),
-            consistent=given.source.volume not in self.busy or bool(given.pause_seconds),
+            consistent=given.source.volume not in self.busy or given.pause_seconds >= 20,
         )
         folder.backups[made.id], folder.definitions[made.id] = (made, content), given.definition
         return made

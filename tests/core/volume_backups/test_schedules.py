@@ -164,7 +164,7 @@ def test_empty_backups_prune_nothing_and_displace_nothing(often):
     assert len(often.listed()) < 10
 
 
-@pytest.mark.parametrize("cure", ["10s", "never", "class"])
+@pytest.mark.parametrize("cure", ["30s", "never", "class"])
 def test_inconsistent_backups_are_reported_until_there_is_a_cure(often, cure):
     often.done(PutGuardedClass(GuardedClass(name="db", plugin_id="p")))
     of_class(often, "db", "db")
@@ -174,11 +174,35 @@ def test_inconsistent_backups_are_reported_until_there_is_a_cure(often, cure):
     often.live(900)
     assert (often.saved_contents("db")[0], often.problems()) == ("sound", ["backups-inconsistent"])
     if cure == "class":
-        often.done(PutPausingClass(PausingClass(name="db", plugin_id="p", backup_pause="10s")))
+        often.done(PutPausingClass(PausingClass(name="db", plugin_id="p", backup_pause="30s")))
     else:
         often.done(SetFacts("default", "db", {"backup_pause": cure}))
     often.save("next", "db")
     assert (often.listed("db")[-1].consistent, often.problems()) == (cure != "never", [])
+
+
+@pytest.mark.parametrize(
+    ("of_its_class", "own", "seconds"),
+    [("", "", 10), ("5s", "", 5), ("never", "", 0), ("", "never", 0), ("never", "20s", 20)],
+)
+def test_a_backup_may_pause_for_ten_seconds_unless_somebody_has_decided_otherwise(fleet, of_its_class, own, seconds):
+    fleet.done(PutPausingClass(PausingClass(name="db", plugin_id="p", backup_pause=of_its_class)))
+    of_class(fleet, "db", "db")
+    fleet.done(SetFacts("default", "db", {"backup_pause": own}))
+    fleet.save("rows", "db")
+    assert fleet.given[-1].pause_seconds == seconds
+
+
+@pytest.mark.parametrize(
+    ("pause", "states", "advised"), [("", "good torn", 0), ("never", "good torn", 1), ("", "torn torn", 1)]
+)
+def test_a_cure_names_an_inconsistent_backup_only_if_it_is_accepted_or_the_last_resort(fleet, pause, states, advised):
+    fleet.done(SetFacts("default", "v", {"backup_pause": pause}))
+    for content in states.split():
+        fleet.busy.update(["v"] if content == "torn" else [])
+        fleet.save(content)
+        fleet.pass_(60)
+    assert catalogue.last_with_files(fleet.state, fleet.volume("v")) == fleet.listed("v")[advised].name
 
 
 @pytest.mark.parametrize("empty_backups", [0, 1])
@@ -201,8 +225,8 @@ def test_health_advises_only_a_pause_that_has_not_been_tried(fleet, monkeypatch)
 
     monkeypatch.setattr(backup_jobs, "reported", inconsistent)
     fleet.save("torn")
-    assert "Allow a pause with" in advice()
-    for pause, next_step in (("10s", "too short, lengthen it with"), ("60s", "can't be longer")):
+    assert "too short, lengthen it with" in advice()
+    for pause, next_step in (("20s", "too short, lengthen it with"), ("60s", "can't be longer")):
         fleet.done(SetFacts("default", "v", {"backup_pause": pause}))
         assert f"Try the new pause of {pause}" in advice()
         fleet.save(f"torn in {pause}")

@@ -182,7 +182,7 @@ def _what_changed(event: RowChanged[Repository]) -> str:
 class BackupScheduleView(View):
     """How a volume is backed up. `Every` and `Keep` are durations in Go's notation, empty if no schedule saves the
     volume, and `IsOwn` says that they aren't the namespace's. `NotSaved` says why no schedule can save the volume.
-    `Pause` is the pause that the volume or its class allows. `Last` is the volume's newest backup, or null. If that
+    `Pause` is the longest pause that a backup may take. `Last` is the volume's newest backup, or null. If that
     backup is inconsistent, `WhyInconsistent` has its node's explanation. `LastReliable` is the newest undamaged backup
     that is consistent, or null; with the pause "never", an inconsistent backup counts too. `Thinning` says which
     backups outlast `Keep`, and `Exclude` has the patterns of the paths that backups leave out."""

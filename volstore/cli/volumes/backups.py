@@ -21,6 +21,7 @@ from volstore.common.text import bytes_text, command_line
 from volstore.common.units import format_duration, parse_duration
 from volstore.protocol import phrases
 from volstore.protocol.backup_options import thinning_of_words
+from volstore.protocol.volume_facts import DEFAULT_PAUSE
 
 _BACKUPS = "/v1/volumes/backups"
 _TARGET = f"{_BACKUPS}/target"
@@ -157,7 +158,7 @@ def schedule_fields(row: Row) -> list[tuple[str, object]]:
 @backup.command(
     examples=[
         "volstore volume backup schedule db1 --every 1h --keep 7d",
-        "volstore volume backup schedule db1 --pause 10s",
+        "volstore volume backup schedule db1 --pause 30s",
         "volstore volume backup schedule cache --off",
         "volstore volume backup schedule web --exclude /cache --exclude '*.tmp'",
         "volstore volume backup schedule --at 04:30 --bandwidth 5MiB",
@@ -177,7 +178,7 @@ def schedule_fields(row: Row) -> list[tuple[str, object]]:
 @click.option(
     "--pause",
     metavar="DURATION|never",
-    help="Allow to freeze the volume's users for at most so long, or accept inconsistent backups.",
+    help=f"Freeze the volume's users for at most so long, or accept inconsistent backups. [{DEFAULT_PAUSE}]",
 )
 @click.option("--reset", is_flag=True, help="Follow the namespace's schedule and the class's pause again.")
 @arguments.output_options
@@ -200,9 +201,9 @@ def schedule(
 ) -> None:
     """Show or change the schedule of a volume's backups, or without VOLUME that of the namespace.
 
-    The three newest backups always stay. If files change while they are read, a backup is marked as inconsistent, and a
-    database in it may be damaged. With --pause, the node then freezes the containers or the service that use the
-    volume, reads the changed files again, and thaws them.
+    The three newest backups always stay. If files change while they are read, the node freezes the containers or the
+    service that use the volume, reads the changed files again, and thaws them. If --pause is too short for that, the
+    backup is marked as inconsistent, and a database in it may be damaged.
     """
     timing = _timing(every, keep, at)
     given = {"daily": keep_daily, "weekly": keep_weekly, "monthly": keep_monthly}
@@ -427,10 +428,7 @@ def create(client: SyncClient, volume_id: str, detach: bool) -> None:
     warnings = found["Problems"]
     if last and last["State"] == "inconsistent" and not any("inconsistent" in text for text in warnings):
         why = found["WhyInconsistent"] or "files changed while they were read"
-        elsewhere = {} if found["Namespace"] == "default" else {"namespace": found["Namespace"]}
-        pause = command_line("volume backup schedule --pause 10s", volume_id, **elsewhere)
-        cure = "" if found["Pause"] else f". For a consistent backup, allow a pause: {pause}"
-        warnings.append(f"the backup is inconsistent, so a database in it may be damaged: {why}{cure}")
+        warnings.append(f"the backup is inconsistent, so a database in it may be damaged: {why}")
     for text in warnings:
         complain(f"Warning: {text}")
 

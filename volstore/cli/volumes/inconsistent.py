@@ -8,7 +8,7 @@ from typing import Any
 from volstore.cli_common.output import complain
 
 MEANING = "files changed while they were copied, so a database among them may be damaged"
-_CURE = "For a sound copy, stop the service first, keep the volume in an LVM thin pool, or back it up with a pause"
+_CURE = "For a sound copy, stop the service first, keep the volume in an LVM thin pool, or use a backup"
 
 
 def warn_of_snapshots(snapshots: Iterable[dict[str, Any]]) -> None:

@@ -6,6 +6,8 @@ A released row must keep its bytes. So the fields that feature level 10 added ar
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from msgspec import field
 from msgspec.structs import asdict
 
@@ -162,6 +164,11 @@ class MarkedSnapshot(FullSnapshot, frozen=True, kw_only=True):
 
 def is_inconsistent(row: VolumeSnapshot) -> bool:
     return isinstance(row, MarkedSnapshot) and row.inconsistent
+
+
+def newest_sound(rows: Sequence[VolumeSnapshot]) -> VolumeSnapshot:
+    """Of one or more snapshots, oldest first, the newest consistent one. If there is none, it is the newest of all."""
+    return next((row for row in reversed(rows) if not is_inconsistent(row)), rows[-1])
 
 
 def full_snapshot(row: VolumeSnapshot) -> FullSnapshot:

@@ -34,6 +34,6 @@ def of_inconsistent_schedules(state: State, rows: Iterable[VolumeSchedule | None
             text = (
                 f"the last {_IN_A_ROW} scheduled snapshots of volume {name} are inconsistent, because its files "
                 "changed during each copy: a database in them may be damaged. Keep the volume in an LVM thin pool, "
-                "or back it up with a pause: see `volstore volume backup schedule --help`"
+                "or rely on its backups, which pause the writers: see `volstore volume backup schedule --help`"
             )
             yield Problem(SNAPSHOTS_INCONSISTENT, text, "", "", row.namespace, row.volume_id)

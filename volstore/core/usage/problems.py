@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from volstore.common.text import bytes_text, command_line
 from volstore.core.facts.values import advice
 from volstore.core.lifecycle.disks import lives
-from volstore.core.lifecycle.rows import VolumeSnapshot
+from volstore.core.lifecycle.rows import VolumeSnapshot, newest_sound
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare
 from volstore.core.schedules.rows import OFF
@@ -115,7 +115,7 @@ def _faults(state: State, storage: storages.Storage) -> Iterator[Problem]:
 
 def _disk_gone(state: State, volume: Volume, storage: storages.Storage) -> Problem:
     ready = [snapshot for snapshot in lives.snapshots_of(state, volume) if snapshot.ready]
-    revert = ready and command_line("volume revert", volume.id, ready[-1].name, **_in(volume.namespace))
+    revert = ready and command_line("volume revert", volume.id, newest_sound(ready).name, **_in(volume.namespace))
     if backup := catalogue.last_with_files(state, volume):
         otherwise = f"restore its last backup with `{advice('volume revert', volume, **{'from-backup': backup})}`"
     else:

@@ -18,9 +18,10 @@ from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volume_backups import ownership
 from volstore.core.volume_backups.rows import Repository, Saved, Target, full
-from volstore.core.volume_backups.settings import DAY
+from volstore.core.volume_backups.settings import DAY, pause_of
 from volstore.core.volumes.rows import Volume
 from volstore.protocol.backup_jobs import MOST_BACKUPS, Backup, Report
+from volstore.protocol.volume_facts import NEVER_PAUSE
 
 WEEK = 7 * DAY
 _SHORTEST_ID = 8
@@ -91,10 +92,19 @@ def repositories_of(state: State, volume: Volume) -> list[Repository]:
     return [row for row in found if is_shown(state, row)]
 
 
+def to_advise(state: State, volume: Volume | None, backups: Iterable[Saved]) -> Saved | None:
+    """Of these backups, oldest first, the one that a printed command should restore. Whoever has lost all files may
+    have had them backed up as empty since, so the backup must have files. An inconsistent backup is the last resort,
+    unless the volume's owner has accepted such backups."""
+    filled = [saved for saved in backups if saved.files]
+    accepts = volume is not None and pause_of(state, volume) == NEVER_PAUSE
+    return next(reversed([saved for saved in filled if saved.consistent or accepts] or filled), None)
+
+
 def last_with_files(state: State, volume: Volume) -> str:
-    """The name of the volume's newest backup that has files, or ""."""
-    backups = (saved for row in reversed(repositories_of(state, volume)) for saved in reversed(row.staying))
-    return next((saved.name for saved in backups if saved.files), "")
+    """The name of the volume's backup that `to_advise` picks, or ""."""
+    saved = to_advise(state, volume, (saved for row in repositories_of(state, volume) for saved in row.staying))
+    return "" if saved is None else saved.name
 
 
 def present_repository(state: State, volume: Volume) -> Repository | None:

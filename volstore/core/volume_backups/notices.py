@@ -9,7 +9,7 @@ from volstore.core.lifecycle.disks import lives
 from volstore.core.problem import IN_TEXT, NOTICE, Problem, declare, per_namespace
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue, settings
-from volstore.core.volume_backups.rows import Repository, Saved, Target
+from volstore.core.volume_backups.rows import Repository, Target
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 
@@ -43,12 +43,6 @@ KEPT_ELSEWHERE = declare(
     "A volume gets no backups, because another namespace keeps its disk.",
     "If the disk has moved for good, give it up in that namespace: see `volstore volume bin forget --help`.",
 )
-LAST_INCONSISTENT = declare(
-    "last-backup-inconsistent",
-    NOTICE,
-    "Files changed while a volume's last backup read them.",
-    "If the volume has a database, allow a pause: see `volstore volume backup schedule --help`.",
-)
 RISKY_FOLDER = declare("backup-folder-risky", NOTICE, "A target lies on one node, or among the volumes.", IN_TEXT)
 _LACKS = {
     NO_TARGET: "no backup, because no target is set up",
@@ -56,17 +50,16 @@ _LACKS = {
     NO_BACKUP: "no backup yet",
     IMPOSSIBLE: "no backup, because block devices can't be backed up",
     KEPT_ELSEWHERE: "no backup, because another namespace still owns the data",
-    LAST_INCONSISTENT: "an inconsistent last backup",
 }
 """Each of these follows "volume db1 has"."""
 
 
-_LastBackups = dict[tuple[str, tuple[str, str, int] | None], Saved]
-"""The newest backup for each namespace and life of a disk."""
+_Saved = set[tuple[str, tuple[str, str, int] | None]]
+"""The namespace and the life of each disk that has a backup."""
 
 
 def of_all(state: State) -> Iterator[Problem]:
-    yield from _of_volumes(state, state.volumes(VolumeQuery()), _last_backups(state, state.volume_backups.repositories))
+    yield from _of_volumes(state, state.volumes(VolumeQuery()), _saved(state, state.volume_backups.repositories))
     for target in state.volume_backups.targets:
         if risks := risks_of_folder(state, target):
             yield Problem(RISKY_FOLDER, "; ".join(risks), namespace=target.namespace)
@@ -88,21 +81,16 @@ def risks_of_folder(state: State, target: Target) -> list[str]:
 
 
 def of_one(state: State, volume: Volume) -> Iterator[Problem]:
-    return _of_volumes(state, [volume], _last_backups(state, catalogue.repositories_of(state, volume)))
+    return _of_volumes(state, [volume], _saved(state, catalogue.repositories_of(state, volume)))
 
 
-def _last_backups(state: State, repositories: Iterable[Repository]) -> _LastBackups:
+def _saved(state: State, repositories: Iterable[Repository]) -> _Saved:
     """One pass over all repositories is cheaper than a search for those of each volume."""
-    found: _LastBackups = {}
-    for row in sorted(repositories, key=lambda row: row.create_index):
-        for saved in reversed(row.backups) if catalogue.is_shown(state, row) else ():
-            if not saved.leaving:
-                found[row.namespace, row.disk] = saved
-                break
-    return found
+    shown = (row for row in repositories if catalogue.is_shown(state, row))
+    return {(row.namespace, row.disk) for row in shown if not all(saved.leaving for saved in row.backups)}
 
 
-def _of_volumes(state: State, volumes: Iterable[Volume], backups: _LastBackups) -> Iterator[Problem]:
+def _of_volumes(state: State, volumes: Iterable[Volume], backups: _Saved) -> Iterator[Problem]:
     """Only a node agent makes backups, so the volumes of plugins that no node agent runs are left out."""
     nodes = filter(None, (state.node(host.id) for host in state.attachments.hosts))
     plugins = {plugin_id for node in nodes for plugin_id in node.node_plugins}
@@ -115,7 +103,7 @@ def _of_volumes(state: State, volumes: Iterable[Volume], backups: _LastBackups) 
         yield from per_namespace(kind, found[kind], "{} has " + lack, "{} have " + lack)
 
 
-def _risk(state: State, volume: Volume, backups: _LastBackups) -> str:
+def _risk(state: State, volume: Volume, backups: _Saved) -> str:
     """Return the kind of the volume's notice, or "" if it has none."""
     if volume.namespace not in state.volume_backups.targets.rows or state.volume_backups.is_read_only(volume.namespace):
         return NO_TARGET
@@ -126,8 +114,7 @@ def _risk(state: State, volume: Volume, backups: _LastBackups) -> str:
         if volume.external_id and lives.main_volume(state, volume.plugin_id, volume.external_id) is None:
             return KEPT_ELSEWHERE
         return "" if settings.why_not_saved(state, volume) else NO_SCHEDULE
-    last = backups.get((volume.namespace, catalogue.life_of(state, volume)))
-    if last is None:  # After a recovery, nobody knows the backups until a node has read the target again.
-        is_known = catalogue.is_read(state, state.volume_backups.targets.rows[volume.namespace])
-        return NO_BACKUP if is_known else ""
-    return "" if last.consistent else LAST_INCONSISTENT
+    if (volume.namespace, catalogue.life_of(state, volume)) in backups:
+        return ""
+    # After a recovery, nobody knows the backups until a node has read the target again.
+    return NO_BACKUP if catalogue.is_read(state, state.volume_backups.targets.rows[volume.namespace]) else ""

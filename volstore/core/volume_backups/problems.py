@@ -186,8 +186,6 @@ def _repair(address: str, damage: str) -> str:
 def _cure(state: State, volume: Volume, last: Saved) -> str:
     """Say what to try next for a volume whose backups are inconsistent."""
     pause, names = settings.pause_of(state, volume), (volume.namespace, volume.id)
-    if not pause:
-        return f"Allow a pause with {advice('schedule --pause 10s', *names)}"
     if facts_of(state, volume).get(BACKUP_PAUSE.name, "") != last.backup_pause:
         return f"Try the new pause of {pause} with {advice('create', *names)}"
     if parse_duration(pause) < LONGEST_PAUSE:

@@ -19,6 +19,7 @@ from volstore.protocol.volume_facts import (
     BACKUP_PAUSE,
     BACKUP_SCHEDULE,
     BACKUP_THINNING,
+    DEFAULT_PAUSE,
     SCHEDULE_WORDS,
 )
 
@@ -83,10 +84,10 @@ def excluded_of(state: State, volume: Volume) -> tuple[str, ...]:
 
 
 def pause_of(state: State, volume: Volume) -> str:
-    """The pause that the volume or its class allows: a duration, NEVER_PAUSE, or "" if nobody has decided."""
+    """The longest pause that the volume's backups may take, which is a duration or NEVER_PAUSE."""
     main = lives.main_name(state, volume)
     of_main = own(state, main, BACKUP_PAUSE.name) if main.namespace == volume.namespace else ""
-    return own(state, volume, BACKUP_PAUSE.name) or of_main or backup_pause_of(class_of(state, volume))
+    return own(state, volume, BACKUP_PAUSE.name) or of_main or backup_pause_of(class_of(state, volume)) or DEFAULT_PAUSE
 
 
 def has_files(volume: Volume) -> bool:

@@ -16,6 +16,8 @@ import { bytes, parseSize, period } from '../words.js'
 
 const b = (/** @type {string} */ text) => h('b', {}, text)
 const pathOf = (/** @type {string} */ id) => `volume/csi/${segment(id)}`
+/** @param {Snapshot} [snapshot] */
+const doubtsOf = (snapshot) => (snapshot?.Inconsistent ? [b(`This snapshot is inconsistent. ${INCONSISTENT}`)] : [])
 
 /**
  * Create a volume from a class, empty or with a snapshot's content.
@@ -43,6 +45,7 @@ export async function create({ namespace = 'default', volumeClass, snapshot }) {
   confirm({
     title,
     consequence: [
+      ...doubtsOf(snapshot),
       snapshot
         ? ['The new disk gets the snapshot’s content. Volume ', b(snapshot.VolumeID), ' isn’t changed.']
         : 'The class’s plugin makes an empty disk.',
@@ -174,7 +177,7 @@ export function revert({ VolumeID: id, ...snapshot }) {
   confirm({
     title: `Revert ${id} to ${snapshot.Name}?`,
     consequence: [
-      ...(snapshot.Inconsistent ? [b(`This snapshot is inconsistent. ${INCONSISTENT}`)] : []),
+      ...doubtsOf(snapshot),
       'The volume gets a new disk with the snapshot’s content. This is refused while the volume is in use.',
       'Its present disk, with all that was written since, goes to the bin.',
     ],
