@@ -161,7 +161,7 @@ async def test_a_reader_has_the_volume_and_can_write_it_nowhere(host, mounts, on
     assert (own.in_the_way(), own.other_writers()) == ([each] * writes, [writer])
 
 
-async def test_a_container_has_the_declared_volumes_of_its_image_and_may_lack_all_optional_fields(host):
+async def test_a_container_may_lack_all_optional_fields(host):
     shown = host.docker.run("pg").inspected() | {"Mounts": None, "HostConfig": {}}
     shown["Config"], shown["State"]["Health"] = {"Image": "pg", "Cmd": ["serve"]}, None
     image = {"Config": {"Volumes": {"/data": {}}}, "RootFS": {"Layers": []}, "Created": shown["Created"]}
@@ -170,7 +170,7 @@ async def test_a_container_has_the_declared_volumes_of_its_image_and_may_lack_al
         return json.dumps([image if "image" in words else shown])
 
     (facts,) = await engines_of("mydb", answer).inspect([Container(DOCKER, shown["Id"])])
-    assert (facts.declared, facts.arguments, facts.policy) == (["/data"], ["serve"], "")
+    assert (facts.arguments, facts.policy) == (["serve"], "")
     assert (facts.is_one_off, facts.is_unhealthy, facts.writes_path(PATHS)) == (False, False, False)
 
 

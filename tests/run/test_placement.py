@@ -11,7 +11,7 @@ UNNAMED = "0" * 64
 
 def container(name, *mounts):
     known = {"container": Container("docker", name), "name": name, "mounts": mounts, "is_removed": True}
-    return Facts(**dict.fromkeys(Facts._fields) | known | {"started": -60, "declared": ()})
+    return Facts(**dict.fromkeys(Facts._fields) | known | {"started": -60})
 
 
 def judge(paths, found, shown, **more):
@@ -93,27 +93,18 @@ def test_a_new_image_must_have_nothing_else_where_the_last_holders_had_the_volum
     assert compare(db, {"/pg/data/pg": "pg"}, {"/pg/data": "pg"}).lacking == ["pg"]
 
 
-@pytest.mark.parametrize(("second", "words"), [("/dta", "at /dta, but has files"), ("/config/keys", "")])
-def test_a_right_bind_does_not_excuse_a_slip_in_another(second, words):
-    mounts = bind("/srv/pg/a", "/config"), bind("/srv/pg/b", second), local("0" * 64, "/data")
-    db = container("db", *mounts)._replace(started=0, declared=["/config", "/data"])
-    verdict = judge({}, [db], {db.container: {"/config": "pg", second: "pg"}}, filled=[UNNAMED], now=1)
-    assert (words in verdict.misplaced, verdict.would_delete) == (True, bool(words))
-
-
 @pytest.mark.parametrize(
-    ("point", "declared", "is_filled", "age", "expected"),
+    ("point", "unnamed", "is_filled", "age", "expected"),
     [
-        ("/typo", ["/data"], True, 1, True),
-        ("/data/deeper", ["/data"], True, 1, True),
-        ("/typo", ["/data"], False, 1, None),
-        ("/elsewhere", ["/data"], False, 11, False),
-        ("/uploads", ["/tmp"], True, 1, False),
-        ("/data", ["/config", "/data"], True, 1, False),
+        ("/typo", "/data", True, 1, True),
+        ("/data/deeper", "/data", True, 1, True),
+        ("/typo", "/data", False, 1, None),
+        ("/elsewhere", "/data", False, 11, False),
+        ("/uploads", "/tmp", True, 1, False),
     ],
 )
-def test_an_unnamed_volume_must_not_be_used_in_place_of_the_services(point, declared, is_filled, age, expected):
-    db = container("db", local("0" * 64, declared[0]))._replace(started=0, declared=declared)
+def test_an_unnamed_volume_must_not_be_used_in_place_of_the_services(point, unnamed, is_filled, age, expected):
+    db = container("db", local("0" * 64, unnamed))._replace(started=0)
     verdict = judge({}, [db], {db.container: {point: "pg"}}, filled=[UNNAMED] * is_filled, now=age)
     assert (None if verdict.is_in_doubt else verdict.would_delete) is expected
 

@@ -20,7 +20,7 @@ class Recorded:
     def __init__(self, engine, layout, monkeypatch):
         record = RECORDS[engine][layout]
         self.own, self.host = (mountinfo.parse("\n".join(record[key]).encode()) for key in ("container", "host"))
-        self.facts = facts.facts_in(engine.split("-")[0], record["inspect"])._replace(declared=record["declared"])
+        self.facts = facts.facts_in(engine.split("-")[0], record["inspect"])
         self.running = Running(self.facts.container, ((1, 1),), None)
         self.places = {id: Place(f"/srv/{id}", self.host.holding(f"/srv/{id}").origin) for id in ("main", "more")}
         monkeypatch.setattr(mountinfo, "read", lambda: self.host)

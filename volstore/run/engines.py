@@ -68,8 +68,7 @@ class Engines:
         for engine in {each.engine for each in some}:
             found += await self._inspect(engine, [each for each in some if each.engine == engine])
         for number, each in enumerate(found):
-            id = await self._common_id(each.container.engine, each.image_id)
-            found[number] = each._replace(image_id=id, declared=self._news.image_volumes.get(each.image_id, ()))
+            found[number] = each._replace(image_id=await self._common_id(each.container.engine, each.image_id))
         return sorted(found, key=lambda each: each.created)
 
     async def _inspect(self, engine: str, some: Sequence[Container]) -> list[Facts]:
@@ -150,7 +149,6 @@ class Engines:
                 content = [shown["RootFS"]["Layers"], datetime.fromisoformat(shown["Created"]).timestamp(), settings]
             except (OSError, ValueError, LookupError, TypeError):  # A container's image may have been deleted.
                 return id
-            news.image_volumes[id] = list((shown.get("Config") or {}).get("Volumes") or ())
             news.digests[id] = hashlib.sha256(json.dumps(content).encode()).hexdigest()[:32]
         return news.contents.get(news.digests[id], id)
 

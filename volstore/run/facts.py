@@ -38,8 +38,6 @@ class Facts(NamedTuple):
     mounts: Sequence[Mapping[str, Any]]
     hostname_file: str
     arguments: Sequence[str]
-    declared: Sequence[str] = ()
-    """The paths of the image's VOLUME."""
     finished: float = 0
     """The date at which the container last stopped."""
 

@@ -1,6 +1,8 @@
 """Says whether the data of a service's containers lies on the service's volumes, and how to save it if it doesn't.
 
-These are pure functions. `_RULES` lists what is looked for, and survey.py gathers the `View` that the rules judge.
+`service install` refuses what declarations show (volstore/layout/). These rules are for scripts, for an image that has
+changed under its name, and for units of earlier releases. They are pure functions. `_RULES` lists what is
+looked for, and survey.py gathers the `View` that the rules judge.
 """
 
 from __future__ import annotations
@@ -134,19 +136,17 @@ def _other_paths(view: View) -> Iterator[Verdict]:
 
 
 def _filled_unnamed_volumes(view: View) -> Iterator[Verdict | None]:
-    """Find an unnamed volume with files, in a container that has the service's volume at a path of no VOLUME. A new
-    image that fills such a volume around the last holder's path has begun afresh, as PostgreSQL 18 does after 17."""
+    """Find an unnamed volume with files. A new image that fills such a volume around the last holder's path has begun
+    afresh, as PostgreSQL 18 does after 17."""
     is_in_doubt = False
     for each in view.containers:
-        volumes = view.volumes_in(each)
-        point = min(_strays(each, volumes), default="")
-        for mount in for_data(each) if point else ():
+        # `_hidden_folders` names a volume that lies over a folder of the service's.
+        for mount in (one for one in for_data(each) if not _is_in(one["Destination"], view.volumes_in(each))):
             place, is_update = mount["Destination"], view.is_guarded and each.image_id not in view.held_images
             lacking = sorted({volume_of(view.held[at]) for at in view.held if is_update and _is_in(at, [place])})
             if mount["Name"] in view.filled:
-                text = f"the container {each.name} mounts volume {volumes[point]} at {point}, but has files in an"
-                verdict = _found(view, each, place, f"{text} unnamed volume at {place}", f"unnamed {place}")
-                yield verdict._replace(lacking=lacking)
+                text = f"the container {each.name} has files in an unnamed volume at {place}"
+                yield _found(view, each, place, text, f"unnamed {place}")._replace(lacking=lacking)
             elif abs(view.now - each.started) < FILLING_SECONDS:
                 is_in_doubt = True
                 if lacking:
@@ -203,12 +203,6 @@ def _through_links(each: Facts, shown: Mapping[str, str], volume: str, path: str
         if path and point in shown and source.is_relative_to(path)
         if volume / source.relative_to(path) != Path(shown[point])
     }
-
-
-def _strays(each: Facts, shown: Collection[str]) -> list[str]:
-    """Return the mount points in `shown` that don't cover a VOLUME of the image, and don't lie in one that does."""
-    covering = [point for point in shown if any(_is_in(place, [point]) for place in each.declared)]
-    return [point for point in shown if not _is_in(point, covering)]
 
 
 def _is_in(place: str, folders: Collection[str]) -> bool:

@@ -32,7 +32,8 @@ def arguments_of(service, version=1):
     """For `volstore run`. The image of the database has the versions 1 and 2."""
     if service == "ledger":
         return f"--address {replicas.ADDRESS}/16 ledger /srv/ledger -- {replicas.LEDGER} write"
-    container = f"docker run --rm --network host -v /srv/pg:{DATA} -v /srv/wal:/wal {IMAGE}:{version}"
+    named = "--hostname pg --add-host pg:127.0.0.1"
+    container = f"docker run --rm --network host {named} -v /srv/pg:{DATA} -v /srv/wal:/wal {IMAGE}:{version}"
     return f"--address {three_hosts.ADDRESS}/16 --stop-signal INT --volume wal:/srv/wal pg /srv/pg -- {container}"
 
 
