@@ -175,6 +175,13 @@ def test_the_owner_may_accept_a_cache_that_rm_deletes(hosts, service):
 
 
 @pytest.mark.nightly
+def test_install_and_move_name_the_folder_that_a_script_has_hidden(hosts, service):
+    service.write("start", f"#!/bin/sh\nexec docker run --network none -v {service.path}:/data -v /opt/x:/x app:1\n")
+    assert f"-v {service.path}/x:/x" in service.install(f"{service.directory}/start")
+    assert "the folder /opt/x" in service.move(hosts[1])
+
+
+@pytest.mark.nightly
 def test_a_standby_whose_script_binds_another_folder_is_named_before_and_after_a_move(hosts, service):
     a, b = hosts
     for host, folder in ((a, "data"), (b, "date")):

@@ -104,6 +104,7 @@ async def test_a_sound_command_has_no_flaw(flaws, line):
         (f"{RUN} --volumes-from lender app", "the local volume lent"),
         (f"{RUN} --volumes-from gone app", "needs the container gone"),
         (f"{RUN} -v /opt/acme.json:/etc/app/acme.json app", "add :ro"),
+        (f"{RUN} -v /opt/app.conf:/app/config.db app", "the file /opt/app.conf"),
         (f"{RUN} --volume-driver volstore -v old:/a app", "docker volume rm old`"),
         (f"{RUN} grafana", "--on-start 'install -d -o 472 /srv/db/lib'"),
         (f"{RUN} grafana", "also replace that mount by `-v /srv/db/data:/data`"),

@@ -7,6 +7,7 @@ from tests.run.model_docker import BY_PATH, COMPOSE, OF_PROJECT, READ_ONLY, id_o
 from volstore.linux.process.workload import ExitError
 from volstore.protocol.service_events import FAILED
 from volstore.protocol.service_states import MAINTENANCE, RUNNING
+from volstore.protocol.work import LONGEST_ITEM
 from volstore.run.checks import Health
 from volstore.run.service import NOT_STARTED
 
@@ -190,6 +191,14 @@ def test_a_compose_file_that_may_lie_on_the_volume_is_not_read_again_during_the_
     host.docker.config = config
     host.wait(17)
     assert "/srv/db/env is missing" in flaws(host)
+
+
+def test_a_long_cure_reaches_the_servers_whole(host):
+    folder = "/long" * 10
+    host.start(f"docker run -v /srv/db{folder}/app.db:{folder}/app.db pg")
+    host.wait(1)
+    assert flaws(host).endswith("keep the file there")
+    assert max(map(len, inventory(host)["LeftBehind"])) <= LONGEST_ITEM
 
 
 def test_the_mounts_of_a_scripts_container_are_judged_while_it_runs(host):

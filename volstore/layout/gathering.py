@@ -21,6 +21,7 @@ from volstore.layout.rules import Flaw, HostPath, Layout, Sort
 from volstore.linux.engines.containers import DOCKER, PODMAN
 from volstore.linux.mounts import mountinfo
 from volstore.linux.process.workload import ExitError
+from volstore.protocol.work import LONGEST_ITEM
 from volstore.run import images
 from volstore.run.engines import Engines, json_in
 from volstore.run.facts import Facts
@@ -180,6 +181,11 @@ class Review:
         return rules.flaws_of(Layout(self._engine, service.paths, parts, volumes, found, hooks))
 
 
+def _items_of(text: str) -> list[str]:
+    """The servers would cut a long text, so its sentences travel one by one."""
+    return text.split(". ") if len(text.encode()) > LONGEST_ITEM else [text]
+
+
 async def watch(service: Service, news: News, engines: Engines) -> None:
     """Keep the flaws in a run's news up to date, until the task is cancelled. That stops nothing.
 
@@ -197,7 +203,7 @@ async def watch(service: Service, news: News, engines: Engines) -> None:
             running = [] if images.named_in(service.command) else news.containers
             running = [each for each in running if engines.is_there(each[0].container.engine)]
             flaws = declared or await review.flaws_of_running(running)
-            news.left_behind = [text for flaw in flaws for text in (flaw.what, flaw.cure)]
+            news.left_behind = [text for flaw in flaws for text in (flaw.what, *_items_of(flaw.cure))]
             news.wake()
         await news.until(lambda: seen != [each.container for each, _ in news.containers], LOOK_SECONDS)  # noqa: B023
         await asyncio.sleep(1)

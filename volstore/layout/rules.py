@@ -149,7 +149,8 @@ def _stays(layout: Layout, mount: Mount, volume: Volume) -> bool:
         return is_local or not mount.source
     if _is_ours(layout, found.path) or is_scratch(str(found.path)) or not is_on_this_host(found.file_system):
         return False
-    return found.sort is Sort.FOLDER or (found.sort is Sort.FILE and not _SETTINGS.fullmatch(str(mount.target)))
+    is_setting = _SETTINGS.fullmatch(str(mount.target)) and mount.target.suffix not in _DATABASES
+    return found.sort is Sort.FOLDER or (found.sort is Sort.FILE and not is_setting)
 
 
 def _is_hidden(layout: Layout, mount: Mount) -> bool:

@@ -205,6 +205,7 @@ def _tell_difference(socket_path: Path, service: Service) -> None:
 
 def _tell_verdict(socket_path: Path, service: Service) -> None:
     """Wait until the run has looked at its containers and volumes, and say whether the data lies on those."""
+    from volstore.layout.gathering import engine_of
 
     def is_final(found: Line) -> bool:
         return bool(found["Misplaced"] or found.get("IsSettled") or not found["IsDue"])
@@ -225,6 +226,8 @@ def _tell_verdict(socket_path: Path, service: Service) -> None:
         )
     else:
         echo("Its containers mount its volumes")
+    if not engine_of(service) and (flaws := found.get("LeftBehind")):  # A script has hidden these until its start.
+        complain(f"Warning: the service could lose data at a move: {'; '.join(flaws)}")
 
 
 def _warn_of_former_command(service: Service, misplaced: str) -> None:
