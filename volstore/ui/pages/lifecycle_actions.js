@@ -16,7 +16,7 @@ import { bytes, parseSize, period } from '../words.js'
 
 const b = (/** @type {string} */ text) => h('b', {}, text)
 const pathOf = (/** @type {string} */ id) => `volume/csi/${segment(id)}`
-/** @param {Snapshot} [snapshot] */
+/** @param {{Inconsistent: boolean}} [snapshot] */
 const doubtsOf = (snapshot) => (snapshot?.Inconsistent ? [b(`This snapshot is inconsistent. ${INCONSISTENT}`)] : [])
 
 /**
