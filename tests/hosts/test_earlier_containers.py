@@ -12,8 +12,7 @@ __all__ = ["hosts", "service"]
 
 def podman_run(host, service, options):
     host.sh("podman image exists app:1 || docker save app:1 | podman load")
-    image = "docker.io/library/app:1"
-    return f"podman run --name db --network none --stop-timeout 1 {options} -v {service.path}:/data {image}"
+    return f"podman run --name db --network none --stop-timeout 1 {options} -v {service.path}:/data app:1"
 
 
 @pytest.mark.parametrize("options", ["", pytest.param("-d", marks=pytest.mark.nightly)])

@@ -26,7 +26,7 @@ def command(service, form, *more):
         service.compose(web=web | {"volumes": binds, "command": ["sh", "-c", PROGRAM]})
         return "docker compose up"
     options = " ".join(f"-v {bind}" for bind in binds)
-    return f"{form} --name db --network none {options} docker.io/library/app:1 sh -c {shlex.quote(PROGRAM)}"
+    return f"{form} --name db --network none {options} app:1 sh -c {shlex.quote(PROGRAM)}"
 
 
 @pytest.mark.parametrize("form", ["docker run --rm", *nightly(["podman run", "compose"])])
