@@ -20,7 +20,7 @@ def test_podman_starts_again_although_it_calls_the_killed_container_running(host
     a, _ = hosts
     service.install(podman_run(a, service, f"--cgroups=split {options}"), on=[a])
     assert len(service.starts()) == 1
-    assert a.sh("podman exec db echo alive") == "alive\n"
+    assert a.sh("podman exec db echo alive 2>/dev/null") == "alive\n"
     a.sh(f"systemctl kill --kill-whom=main -s KILL {service.unit}")
     until(lambda: len(service.starts()) == 2 and service.runs_on(a), "the service runs again", 40)
 
@@ -30,7 +30,7 @@ def test_a_container_of_podman_that_has_restarted_at_once_is_kept_after_a_power_
     a, _ = hosts
     program = "sh -c '[ -e /once ] || { touch /once; [ -e /data/starts ] || exit 1; }; exec serve'"
     service.install(f"{podman_run(a, service, '-d --restart on-failure')} {program}", on=[a])
-    first = a.sh("podman exec db sh -c 'echo 500 > /rows'; podman ps -q").strip()
+    first = a.sh("podman exec db sh -c 'echo 500 > /rows' 2>/dev/null; podman ps -q").strip()
     a.boot()
     until(lambda: len(service.starts()) == 2, "the service runs again")
     assert a.sh(f"podman cp {first}:/rows - | tar xO") == "500\n"

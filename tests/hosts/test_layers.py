@@ -50,7 +50,7 @@ def test_the_install_fails_and_its_cure_saves_the_rows(hosts, service, form):
     service.install(command(service, form, bind))
     a.sh(f"volstore service stop --yes {service.name}; volstore service start {service.name}")
     service.move(other := b if service.runs_on(a) else a)
-    assert other.sh(f"{engine} exec db sh -c 'cat /data/db/rows; stat -c %u /data/db'") == "500\n70\n"
+    assert other.sh(f"{engine} exec db sh -c 'cat /data/db/rows; stat -c %u /data/db' 2>/dev/null") == "500\n70\n"
     service.is_healthy()
 
 
