@@ -98,7 +98,7 @@ def test_a_nodes_settings(tmp_path):
 
     servers = 'servers = ["10.0.0.1", "http://10.0.0.2:4646"]\n'
     assert read(f'{servers}ca_file = "ca.pem"').servers == ("https://10.0.0.1:4646", "http://10.0.0.2:4646")
-    assert read(servers).servers[0] == "http://10.0.0.1:4646"
+    assert read(servers).servers[0] == "https://10.0.0.1:4646"
     (warning,) = read('[meta]\nrack = "r1"\n\nplugin_dir = "/run/csi"').warnings
     assert warning.startswith("plugin_dir is the name of a setting")
     assert "'h\\xa01'" in read('name = "h\u00a01"').warnings[0]

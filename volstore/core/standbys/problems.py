@@ -88,7 +88,7 @@ UNSAFE_LAYOUT = declare(
     "unsafe-layout",
     PROBLEM,
     "A service could lose or leak data, so that `service install` would refuse it.",
-    "Make these changes on each host, and repeat the service's volstore service install there, which lists all that is "
+    "Make these changes on each host, and repeat the service's `service install` there, which lists all that is "
     f"left. The changes take effect at the service's next start. {PLACES_CURE}",
 )
 LONG_MAINTENANCE_HOURS = 4
