@@ -106,7 +106,7 @@ def test_a_dead_host_is_one_problem_and_its_service_is_down(page: Page) -> None:
     expect(card(page, "Claims")).to_contain_text("On its nodeUnknown")
     expect(page.locator(".problems")).to_contain_text("volstore node fence -- db-b")
     expect(card(page, "Claims").get_by_role("button")).to_have_count(0)
-    expect(page.get_by_role("button", name="Move here")).to_have_attribute("title", re.compile("db-b is down"))
+    expect(page.get_by_role("button", name="Move here")).to_have_attribute("title", re.compile("db-b is silent"))
     card(page, "Claims").get_by_role("link", name="db-b").click()
     expect(card(page, "Volumes")).to_contain_text("Stuck")
     expect(card(page, "Plugins")).to_contain_text("its node is down")

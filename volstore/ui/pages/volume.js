@@ -228,7 +228,7 @@ function deadHosts({ volume, problems, overview, steps, replicated }) {
 
 /** @param {string} name */
 const fenceFirst = (name) =>
-  `The node agent of ${name} is silent, and that host keeps the volume. Start it again, or fence the host.`
+  `The node agent of ${name} is silent, and its host keeps the volume. Bring that node agent back, or fence the host.`
 
 /** Why the volume doesn't exist: it is still being created, or it was removed. @param {Data} data @returns {State} */
 function absence({ operations, gone, kept }) {
