@@ -80,6 +80,9 @@ def flaws(monkeypatch):
         f"{RUN} --network host --hostname db app",
         f"{RUN} app -v /opt:/opt",
         f"{RUN} -e DB_PASSWORD_FILE=/pw -e TOKEN -e MYSQL_ALLOW_EMPTY_PASSWORD=yes -e URL=redis://db:6379/1 app",
+        f"{RUN} -e PROXY_PASS=http://web:80?to=a@b -e DB__PASSWORD=file:///pw -e BYPASS=lan -e SHOW_PASSWORD=off app",
+        f"{RUN} --name mysql -p3306:3306 app --mysql-native-password=ON",
+        "sh -c 'psql --no-password shop; mysqladmin ping -p$PW; redis-cli -a \"$PW\" ping; cp -pr a b'",
         "docker run -v db:/data app",
         "podman run -v /srv/db:/data --image-volume tmpfs --pod bare mongo",
         "sh -c 'PASSWORD=$(cat /pw) docker run -v /opt:/data app'",
@@ -127,7 +130,12 @@ async def test_a_flaw_of_a_command_is_named_with_its_cure(flaws, line, words):
 
 @pytest.mark.parametrize(
     "text",
-    ["-e S3_SECRET=hunter2", "-eDB_PASS=hunter2", "--password hunter2", "--password=hunter2", "pg://u:hunter2@db"],
+    [
+        *("-e S3_SECRET=hunter2", "-eDB_PASS=hunter2", "--password hunter2", "--password=hunter2", "pg://u:hunter2@db"),
+        *("-e PASS=hunter2", "-e db_pass=hunter2", "-e SECRET_KEY_BASE=hunter2", "-e N8N_ENCRYPTION_KEY=hunter2"),
+        *("--requirepass=hunter2", "-e 'ARGS=--requirepass hunter2'", "--masterauth hunter2"),
+        *("mysqladmin ping -uroot -phunter2", "redis-cli -h db -a hunter2 ping", "-e DB_PASSWORD=on-hunter2"),
+    ],
 )
 async def test_a_password_is_refused_and_not_repeated(flaws, text):
     for (flaw,) in (await flaws(f"mydb {text}"), await flaws("mydb", hook=f"prepare {text}")):

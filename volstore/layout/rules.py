@@ -20,14 +20,18 @@ _SHARED = re.compile(r"nfs4?|cifs|smb3|ceph|gfs2|ocfs2|lustre|9p|virtiofs|autofs
 _OF_KERNEL = re.compile(r"tmpfs|ramfs|devtmpfs|devpts|proc|sysfs|cgroup2?|debugfs|tracefs|bpf|mqueue|hugetlbfs")
 _DATABASES = (".db", ".db3", ".sqlite", ".sqlite3", ".duckdb")
 _SETTINGS = re.compile(r"/etc/(.*/)?[^./]+|.*\.(conf|cnf|cfg|ini|toml|ya?ml|env|pem|crt|key)|.*(config|settings)\.\w+")
-_VALUE = r"""(?!["']?(?:[\s$/`]|$|(?i:yes|no|true|false|0|1)(?:["'\s]|$)))"""
-"""What follows is no password if it is empty, a variable, a file's path or a switch."""
+_SWITCH = "(?i:y|yes|n|no|on|off|true|false|enabled|disabled|none|0|1)"
+_VALUE = rf"""(?!["']?(?:[\s$/`]|$|\./|\w+://|{_SWITCH}(?:["'\s]|$)))"""
+"""What follows is no password if it is empty, a variable, a file's path, a URL or a switch."""
+_KEYS = "(?:SECRET|ACCESS|API|MASTER|ENCRYPTION)_KEY(?:_BASE)?"
 _SECRETS = (
     re.compile(
-        rf"\b(\w*(?:(?i:password|passwd)|_PASS|_PWD|PASSPHRASE|SECRET|(?:SECRET|ACCESS|API)_KEY|TOKEN))={_VALUE}"
+        rf"\b(\w*(?:(?i:password|passwd|(?:\b|_|db|require)pass)|_PWD|PASSPHRASE|SECRET|{_KEYS}|TOKEN))={_VALUE}"
     ),
-    re.compile(rf"(?<!\S)(--(?:[\w-]*password|requirepass)) (?!-){_VALUE}"),
-    re.compile(r"\b(\w+://)[^\s/:@]*:[^\s/@$]+@"),
+    re.compile(rf"(?<![\w-])(--(?!no-|skip-)(?:[\w-]*password|requirepass|masterauth)) (?!-){_VALUE}"),
+    re.compile(rf"\b(?:mysql|mariadb-)(?:admin|dump)\b[^;&|\n]*? (-p){_VALUE}"),
+    re.compile(rf"\b(?:redis|valkey)-cli\b[^;&|\n]*? (-a) {_VALUE}"),
+    re.compile(r"\b(\w+://)[^\s/:@]*:(?!\d+\?)[^\s/@$]+@"),
 )
 
 
