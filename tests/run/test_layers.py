@@ -28,15 +28,17 @@ def finding(host):
 def test_the_kernel_shows_the_files_that_are_open_for_writing_outside_the_mounts(tmp_path, monkeypatch):
     mounts = [SimpleNamespace(point=point) for point in ("/", f"{tmp_path}/data", f"{tmp_path}/bound")]
     monkeypatch.setattr(containers, "all_mounts", lambda _: mounts)
-    (tmp_path / "data").mkdir()
+    for folder in ("data", "logs"):
+        (tmp_path / folder).mkdir()
+    rows, logs = ("database", "rows.log", "logs/000003.log", "logs/app.db"), ("logs/gc.log", "supervisord.log")
     with contextlib.ExitStack() as stack:
-        for name in ("database", "read", "data/rows", "bound", "app.pid", "deleted"):
+        for name in (*rows, *logs, "read", "data/rows", "bound", "app.pid", "deleted"):
             (tmp_path / name).touch()
             stack.enter_context((tmp_path / name).open("r" if name == "read" else "a"))
         (tmp_path / "deleted").unlink()
         own = Running(Container("docker", "1"), ((0, os.getpid()),), None)
         found = layers.open_for_writing(own, lambda path: not path.startswith(str(tmp_path)))
-    assert found == {f"{tmp_path}/database"}
+    assert found == {f"{tmp_path}/{name}" for name in rows}
 
 
 def test_a_file_that_stays_open_counts_until_it_is_deleted_and_stops_nothing(host):

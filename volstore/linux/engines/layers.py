@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import shlex
 import stat
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -20,8 +21,9 @@ from volstore.linux.process import processes
 
 HELD_SECONDS = 2.0
 """A file counts once it has been open for so long. A program that merely writes its settings at a start is quicker."""
-_MARKERS = (".pid", ".lock")
-"""A file with such an ending only says that a program runs."""
+_NO_DATA = re.compile(r".*(\.pid|\.lock|/supervisord\.log|/logs?/[a-zA-Z][^/]*\.(log|out|txt))")
+"""Such a file only says that a program runs, or is a log. Kafka and LevelDB keep data in files that end in .log too,
+but those have numbers for names."""
 
 
 def open_for_writing(container: Running, is_exempt: Callable[[str], bool]) -> set[str]:
@@ -33,7 +35,7 @@ def open_for_writing(container: Running, is_exempt: Callable[[str], bool]) -> se
                 links.setdefault(processes.link(link), []).append(link)
     mounted = tuple(f"{mount.point}/" for mount in containers.all_mounts(container) if mount.point != "/")
     own = (path for path in links if mounted and path.startswith("/") and not f"{path}/".startswith(mounted))
-    some = (path for path in own if not (path.endswith(_MARKERS) or is_exempt(path)))
+    some = (path for path in own if not (_NO_DATA.fullmatch(path) or is_exempt(path)))
     # The mode of a descriptor's link says how the file was opened.
     written = (path for path in some if any(_mode(link) & stat.S_IWUSR for link in links[path]))
     return {path for path in written if is_file(container, path)}
