@@ -161,6 +161,38 @@ def test_an_image_without_a_volume_is_caught_by_the_empty_volume_and_keeps_its_f
     service.is_healthy()
 
 
+def test_a_link_that_leads_out_of_the_volume_fails_the_install_until_a_folder_replaces_it(hosts, service):
+    a, b = hosts
+    run = f"docker run --name db --network none -v {service.path}/db:/data app:1"
+    (service.files / "db").symlink_to("/opt/fast")
+    a.sh("mkdir /opt/fast")
+    assert f"a link leads {service.path}/db out of the volume" in service.refused(run)
+    service.install(run, on=[b])
+    service.has("data-misplaced", "a link leads")
+    assert "a link leads" in service.refusal(b)
+    a.sh(f"volstore service stop --yes {service.name}")
+    a.sh(f"cd /srv/shared/{service.name}; rm db; cp -a /opt/fast db")
+    a.sh(f"volstore service start {service.name}")
+    until(lambda: len(service.starts("db")) == 2, "the second row is beside the first")
+    service.move(b if service.runs_on(a) else a)
+    until(lambda: len(service.starts("db")) == 3, "the rows have followed")
+    service.is_healthy()
+
+
+def test_the_printed_tmpfs_replaces_the_unnamed_volume_that_a_project_has_already(hosts, service):
+    web = {"image": "app:cache", "volumes": [f"{service.path}:/data"]}
+    service.compose(web=web)
+    service.install_with_last_release("docker compose up")
+    remove = re.search(r"`tmpfs: \[PATH\]`, and run `(.*?)`", service.has("unsafe-layout", "/data/cache"))[1]
+    service.compose(web=web | {"tmpfs": ["/data/cache"]})
+    hosts[0].sh(f"volstore service stop --yes {service.name}")
+    for host in hosts:
+        service.type(host, remove.replace("PART", "web"))
+    hosts[0].sh(f"volstore service start {service.name}")
+    service.move(hosts[0])
+    service.is_healthy()
+
+
 @pytest.mark.nightly
 def test_the_owner_may_accept_a_cache_that_rm_deletes(hosts, service):
     a, b = hosts

@@ -64,6 +64,24 @@ def test_a_container_that_has_yet_to_start_causes_no_false_alarm(mount, expected
 
 
 @pytest.mark.parametrize(
+    ("target", "shown", "status", "finding"),
+    [
+        ("/data", {}, "running", "link /data"),
+        ("/data", {"/files": "pg/files"}, "running", "link /data"),
+        ("/data", {"/data": "pg/elsewhere"}, "running", ""),
+        ("/data/", {"/data": "pg/elsewhere"}, "running", ""),
+        ("/data", {"/behind/the/images/link": "pg/data"}, "running", ""),
+        ("/data", {}, "exited", ""),
+        ("/var/log/pg", {}, "running", ""),
+    ],
+)
+def test_a_link_that_leads_a_bind_out_of_the_volume_refuses_a_move(target, shown, status, finding):
+    db = container("db", bind("/srv/pg/data", target))._replace(status=status)
+    verdict = judge({"pg": "/srv/pg"}, [db], {db.container: shown})
+    assert (verdict.finding, verdict.would_delete, verdict.lacking) == (finding, bool(finding), ())
+
+
+@pytest.mark.parametrize(
     ("own", "image", "declares", "lacks"),
     [
         ({"/pg/data": "pg"}, "old", False, False),

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from volstore.linux.engines.containers import Container
+from volstore.protocol.work import LINKED_AWAY
 from volstore.run.facts import Facts
 
 FILLING_SECONDS = 10.0
@@ -92,6 +93,20 @@ def _hidden_folders(view: View) -> Iterator[Verdict]:
                 )
 
 
+def _links_that_leave(view: View) -> Iterator[Verdict]:
+    """Find a bind of the service's path at which the kernel shows no volume, because a link leads out of the volume.
+    The kernel shows another mount point than the bind names if the image has a link there."""
+    for each in (one for one in view.containers if one.is_alive and one.container in view.shown):
+        shown = view.shown[each.container]
+        for mount in _writable(view, each):
+            source, target = Path(mount.get("Source", "")), str(Path(mount["Destination"]))
+            meant = {str(id / source.relative_to(at)) for id, at in view.paths.items() if at and _is_in(source, [at])}
+            if meant and meant.isdisjoint(shown.values()) and target not in shown and not is_scratch(target):
+                text = f"a link leads {source} out of the volume, and the container {each.name} writes there"
+                cure = "Stop the service, and replace that link by a folder with the data, or bind the link's target"
+                yield Verdict(f"{text}. {cure}", would_delete=True, finding=f"{LINKED_AWAY} {target}")
+
+
 def _unmounted_volumes(view: View) -> Iterator[Verdict | None]:
     """Find the volumes that no container has, and that no container has asked for."""
     mounted = {volume for each in view.containers for volume in view.volumes_in(each).values()}
@@ -157,6 +172,7 @@ def _filled_unnamed_volumes(view: View) -> Iterator[Verdict | None]:
 
 _RULES: Sequence[Callable[[View], Iterator[Verdict | None]]] = (
     _hidden_folders,
+    _links_that_leave,
     _unmounted_volumes,
     _other_paths,
     _filled_unnamed_volumes,
@@ -205,7 +221,7 @@ def _through_links(each: Facts, shown: Mapping[str, str], volume: str, path: str
     }
 
 
-def _is_in(place: str, folders: Collection[str]) -> bool:
+def _is_in(place: str | Path, folders: Collection[str]) -> bool:
     return any(map(Path(place).is_relative_to, folders))
 
 

@@ -212,8 +212,11 @@ def _tell_verdict(socket_path: Path, service: Service) -> None:
 
     found = _findings(socket_path, service, _VERDICT_SECONDS, is_final)
     accept = service.command_for("accept")
-    if found.get("IsInLayer"):
-        raise Failed(f"Error: the service runs, but a move or a failover would lose data: {found['Misplaced']}")
+    if found.get("StaysBehind"):
+        raise Failed(
+            f"Error: the service runs, but a move or a failover would lose data: {found['Misplaced']}. If the service "
+            f"needs none of that data after a move, run `{accept}`"
+        )
     if not found.get("IsChecked"):
         complain("Warning: no container of the service has been checked for its mounts yet; see volstore status")
     elif found["Misplaced"]:
