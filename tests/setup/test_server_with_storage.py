@@ -58,6 +58,7 @@ def test_the_line_that_replace_prints_gives_a_fresh_host_the_storage_of_the_lost
         site.done(*site.node("n1", "--join", site.token("node"), *storage), on="n1")
         site.done("node", "fence-device", "set", "n1", "fence_ipmilan", "password=hunter2")
         Processes(site.folder / "n1").stop("volstore-node")
+        site.done("node", "fence", "--force", "--yes", "n1")  # Only the owner knows that the stopped host is gone.
         code, said = site.run("node", "replace", "--yes", "n1")
         assert (code, "this drops the fence device of n1" in said, "hunter2" in said) == (0, True, False), said
         assert "volstore node fence-device set -- n1 fence_ipmilan" in said
