@@ -158,6 +158,7 @@ def test_a_service_on_a_mount_of_fstab_is_paused_and_thawed_without_the_node_age
     a.write("/etc/systemd/system/bank.service", unit)
     a.sh("mkdir -p /srv/fs; systemctl daemon-reload; systemctl start bank")
     wait_for_load(backups, "fs")
+    backups.lab.volstore("volume", "backup", "schedule", "fs", "--pause", "never")
     assert "changed while the volume was read" in backups.make("fs")
 
     backups.allow_pause("fs", 60)

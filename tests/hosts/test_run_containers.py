@@ -317,7 +317,7 @@ def test_a_job_stops_its_own_container_and_no_other_that_names_the_volume(host, 
     run = f"docker run --network none --stop-timeout 1 -l of={service.name} --volume-driver volstore"
     run += f" -v {service.name}:/data"
     service.files = service.files.parent
-    host.sh(f"docker tag bb browser; {run} -d browser sleep 600")
+    host.sh(f"{run} -d browser sleep 600")
     host.write("/root/start", f'#!/bin/sh\n{run} bb sh -c "{WRITER}"\n', "755")
     host.write(f"/etc/systemd/system/{service.name}.service.d/job.conf", "[Service]\nType=simple\n")
     service.start("/root/start")
