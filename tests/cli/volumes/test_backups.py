@@ -85,6 +85,8 @@ async def test_schedules_and_the_pause(password, run, cli, cluster):
     cluster.restic.busy.add("db")
     assert "schedule --pause 60s" in (await cli("volume", "backup", "create", "db")).stderr
     assert cluster.restic.given[-1].pause_seconds == 10
+    assert "= 10s" in await run("backup schedule db")
+    assert (await cluster.admin("GET", "/v1/volume/csi/db/backup"))[1]["Pause"] == ""  # Nobody has set a pause.
     assert (
         await cli("class", "apply", "--yes", "-", stdin=b'class "fast" {\nplugin_id = "p"\nbackup_pause = "9s"\n}')
     ).code == 0

@@ -182,10 +182,11 @@ def _what_changed(event: RowChanged[Repository]) -> str:
 class BackupScheduleView(View):
     """How a volume is backed up. `Every` and `Keep` are durations in Go's notation, empty if no schedule saves the
     volume, and `IsOwn` says that they aren't the namespace's. `NotSaved` says why no schedule can save the volume.
-    `Pause` is the longest pause that a backup may take. `Last` is the volume's newest backup, or null. If that
-    backup is inconsistent, `WhyInconsistent` has its node's explanation. `LastReliable` is the newest undamaged backup
-    that is consistent, or null; with the pause "never", an inconsistent backup counts too. `Thinning` says which
-    backups outlast `Keep`, and `Exclude` has the patterns of the paths that backups leave out."""
+    `Pause` is the longest pause that the volume or its class allows, and is empty for the default of 10 s. `Last` is
+    the volume's newest backup, or null. If that backup is inconsistent, `WhyInconsistent` has its node's explanation.
+    `LastReliable` is the newest undamaged backup that is consistent, or null; with the pause "never", an inconsistent
+    backup counts too. `Thinning` says which backups outlast `Keep`, and `Exclude` has the patterns of the paths that
+    backups leave out."""
 
     every: str
     exclude: list[str]
@@ -223,7 +224,7 @@ def schedule_view(state: State, row: Plan) -> BackupScheduleView:
         last_reliable=last and _reliable_backup(state, volume),
         namespace=row.namespace,
         not_saved=settings.why_not_scheduled(state, volume),
-        pause=settings.pause_of(state, volume),
+        pause=settings.chosen_pause_of(state, volume),
         problems=[found[1] for found in problems.of_one(state, volume, time.time_ns())],
         volume_id=row.volume_id,
         why_inconsistent=own.why_inconsistent if own is not None else "",

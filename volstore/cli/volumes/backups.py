@@ -148,7 +148,7 @@ def schedule_fields(row: Row) -> list[tuple[str, object]]:
     ]
     more = {
         "Reliable Backup": reliable != last and _backup_text(reliable),
-        "Backup Pause": row["Pause"],
+        "Backup Pause": row["Pause"] or DEFAULT_PAUSE,
         "Also Kept": row.get("Thinning"),
         "Not Backed Up": ", ".join(row.get("Exclude", ())),
     }

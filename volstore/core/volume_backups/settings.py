@@ -85,9 +85,14 @@ def excluded_of(state: State, volume: Volume) -> tuple[str, ...]:
 
 def pause_of(state: State, volume: Volume) -> str:
     """The longest pause that the volume's backups may take, which is a duration or NEVER_PAUSE."""
+    return chosen_pause_of(state, volume) or DEFAULT_PAUSE
+
+
+def chosen_pause_of(state: State, volume: Volume) -> str:
+    """The pause that the volume or its class has set, or "" if neither has set one."""
     main = lives.main_name(state, volume)
     of_main = own(state, main, BACKUP_PAUSE.name) if main.namespace == volume.namespace else ""
-    return own(state, volume, BACKUP_PAUSE.name) or of_main or backup_pause_of(class_of(state, volume)) or DEFAULT_PAUSE
+    return own(state, volume, BACKUP_PAUSE.name) or of_main or backup_pause_of(class_of(state, volume))
 
 
 def has_files(volume: Volume) -> bool:
