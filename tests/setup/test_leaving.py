@@ -57,6 +57,7 @@ def test_a_server_that_replaces_another_has_its_safeguards_and_the_old_one_leave
         assert not [problem for problem in site.problems("s2") if "differ" in problem]
         assert status_of(site.client("s2", secret=""), "GET", "/v1/metrics") == 403
 
+        until((site.folder / "s1/data/other-servers").exists, "s1 has noted the new server")
         old_secret, before = (site.folder / "s1/admin-token").read_text().strip(), left_on(site, "s1")
         assert "Would remove the server s1 from the cluster" in remove(site, "s1", "--dry-run")[1]
         assert "give --yes" in remove(site, "s1")[1]
