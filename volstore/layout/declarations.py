@@ -38,6 +38,7 @@ class Part(NamedTuple):
 
     - `host_name` is "" if the container would get another host name on another host, and None if that isn't known.
     - `shares_names` says that the container is told to take the host's name, so that it can't be given its own.
+    - `shares_network` says that the container uses the host's network.
     - `named_after` is the other part, or the existing container, whose host name this container takes.
     - `borrows` are the existing containers whose mounts this container gets too. It also gets those of its `pod`.
     - `image_volumes` is the kind of mount that the engine makes for each VOLUME of the image.
@@ -48,6 +49,7 @@ class Part(NamedTuple):
     mounts: Sequence[Mount] = ()
     host_name: str | None = None
     shares_names: bool = False
+    shares_network: bool = False
     named_after: str = ""
     borrows: Sequence[str] = ()
     pod: str = ""
@@ -113,6 +115,7 @@ def part_of_run(command: Sequence[str], volume: str) -> Part:
         mounts=[*mounts, *_in_memory(clients.values_of(command, "--tmpfs"))],
         host_name=host_name or (None if pod or last("--pod-id-file") else ""),
         shares_names=last("--uts") == "host",
+        shares_network=last("--network", "--net") == "host",
         named_after=shared.removeprefix("container:") if shared.startswith("container:") and not host_name else "",
         borrows=_writable_lenders(clients.values_of(command, "--volumes-from")),
         pod="" if pod.startswith("new:") else pod,
@@ -148,6 +151,7 @@ def parts_of_project(config: Mapping[str, Any]) -> list[Part]:
             image=given.get("image") or f"{config['name']}-{name}",  # Compose gives this name to what it builds.
             host_name=given.get("hostname") or "",
             shares_names=given.get("uts") == "host",
+            shares_network=given.get("network_mode") == "host",
             named_after="" if given.get("hostname") else (given.get("network_mode") or "").partition(":")[2],
             borrows=_writable_lenders(others),
             user=given.get("user") or "",

@@ -19,16 +19,23 @@ NO_PATH = "/nonexistent"
 _SHARED = re.compile(r"nfs4?|cifs|smb3|ceph|gfs2|ocfs2|lustre|9p|virtiofs|autofs|fuse\.(glusterfs|sshfs|rclone|s3fs)")
 _OF_KERNEL = re.compile(r"tmpfs|ramfs|devtmpfs|devpts|proc|sysfs|cgroup2?|debugfs|tracefs|bpf|mqueue|hugetlbfs")
 _DATABASES = (".db", ".db3", ".sqlite", ".sqlite3", ".duckdb")
-_SETTINGS = re.compile(r"/etc/(.*/)?[^./]+|.*\.(conf|cnf|cfg|ini|toml|ya?ml|env|pem|crt|key)|.*(config|settings)\.\w+")
+_SETTINGS = re.compile(
+    r".*/etc/(.*/)?([^./]+|.*\.ya?ml)|.*\.(conf|cnf|cfg|ini|toml|env|pem|crt|key)|.*(config(uration)?|settings)\.\w+"
+)
+"""Programs keep data in YAML and JSON too, so such a file counts as settings only by its place or its name."""
 _SWITCH = "(?i:y|yes|n|no|on|off|true|false|enabled|disabled|none|0|1)"
 _VALUE = rf"""(?!["']?(?:[\s$/`]|$|\./|\w+://|{_SWITCH}(?:["'\s]|$)))"""
 """What follows is no password if it is empty, a variable, a file's path, a URL or a switch."""
-_KEYS = "(?:SECRET|ACCESS|API|MASTER|ENCRYPTION)_KEY(?:_BASE)?"
+_KEYS = "(?:SECRET|ACCESS|API|APP|MASTER|ENCRYPTION)_KEY(?:_BASE)?"
 _SECRETS = (
     re.compile(
         rf"\b(\w*(?:(?i:password|passwd|(?:\b|_|db|require)pass)|_PWD|PASSPHRASE|SECRET|{_KEYS}|TOKEN))={_VALUE}"
     ),
     re.compile(rf"(?<![\w-])(--(?!no-|skip-)(?:[\w-]*password|requirepass|masterauth)) (?!-){_VALUE}"),
+    re.compile(rf"(?<![\w-])(--(?!no-|skip-)[\w-]*token)[ =](?!-){_VALUE}"),
+    re.compile(r"\b(\w+_AUTH)=[\w.-]+[/:][^\s/$]"),
+    re.compile(r"""\bcurl\b[^;&|\n]*? (-u|--user) ["']?[^\s:]+:[^\s$]"""),
+    re.compile(r"\b([\w.-]+:)[^\s/@$]+@(?:tcp|unix)\("),
     re.compile(rf"\b(?:mysql|mariadb-)(?:admin|dump)\b[^;&|\n]*? (-p){_VALUE}"),
     re.compile(rf"\b(?:redis|valkey)-cli\b[^;&|\n]*? (-a) {_VALUE}"),
     re.compile(r"\b(\w+://)[^\s/:@]*:(?!\d+\?)[^\s/@$]+@"),
@@ -313,7 +320,7 @@ def _host_names(layout: Layout) -> Iterator[Flaw]:
         if part.host_name != "" and not part.shares_names:
             continue
         name = re.sub(r"[^a-zA-Z0-9]+", "-", part.name).strip("-") or host_name_of(next(iter(layout.paths)))
-        cure = f"add `hostname: {name}` to {part.name}" if part.name else f"add `--hostname {name}`"
+        cure = _naming(part, name)
         if part.shares_names:
             cure = f"remove `uts: host`, and {cure}" if part.name else "remove `--uts host`"
         elif part.named_after:
@@ -322,6 +329,14 @@ def _host_names(layout: Layout) -> Iterator[Flaw]:
             f"{_who(part)} would get another host name on each host, and some programs name their folder after that",
             f"{cure}. If a folder on the volume has the container's present host name already, give that name instead",
         )
+
+
+def _naming(part: Part, name: str) -> str:
+    """On the host's network a container has the host's /etc/hosts, where programs wouldn't find their own name."""
+    if part.name:
+        known = f' and `extra_hosts: ["{name}:127.0.0.1"]`' * part.shares_network
+        return f"add `hostname: {name}`{known} to {part.name}"
+    return f"add `--hostname {name}{f' --add-host {name}:127.0.0.1' * part.shares_network}`"
 
 
 def _policies(layout: Layout) -> Iterator[Flaw]:
