@@ -36,7 +36,7 @@ from volstore.core.usage.storage_board import StorageBoard
 from volstore.http.server.request_metrics import RequestFigures
 from volstore.http.server.router import Router
 from volstore.metrics import Figures, as_text, families
-from volstore.tls.certificates import create_authority
+from volstore.tls.certificates import Role, create_authority, role_name
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 ROUTER = Router((*API, *ENDLESS, *operator_routes(ONE_NODE), metrics_route(list), monitor_route(list, tuple)), why_not)
@@ -73,6 +73,13 @@ def test_health_checks_are_where_they_are_needed() -> None:
     assert PATHS["haproxy.cfg"] == ["/v1/agent/health/leader", "/v1/agent/health/ready"]
     assert [path for path in PATHS["Caddyfile"] if "health" in path] == ["/v1/agent/health/ready"]
     assert "/v1/agent/health/live" in PATHS["Containerfile"]
+
+
+def test_haproxy_demands_only_a_name_that_a_certificate_from_any_authority_must_have() -> None:
+    """HAProxy checks a server's certificate for the name of `sni`, but its health checks don't, and so hide a wrong
+    name."""
+    names = re.findall(r"default-server .* sni str\((.*?)\)", (DEPLOY / "proxy/haproxy.cfg").read_text())
+    assert names == [role_name(Role.SERVER, "global")] * 2
 
 
 def series() -> set[str]:
