@@ -3,8 +3,10 @@
 import os
 import socket
 
+import aiohttp
 import pytest
 
+from tests.process.agents import agents, leader
 from tests.process.sites import a_site
 from volstore.server import reloading
 from volstore.setup.services import Processes
@@ -25,6 +27,24 @@ def test_a_reload_fails_for_as_long_as_the_server_refuses_its_settings():
             assert (code, "has refused the new settings" in said, why in said) == (1, True, True), said
         file.write_text(f'log_level = "debug"\nmax_connections = 999\n{sound}')
         assert site.run("server", "reload", pid) == (0, "")
+
+
+async def test_a_reload_fails_without_a_new_audit_file_and_begins_one_although_it_refuses_the_settings(tmp_path):
+    folder, settings = tmp_path / "logs", tmp_path / "settings.toml"
+    folder.mkdir()
+    settings.write_text("")
+    with agents(tmp_path, 1, "--config", str(settings), "--audit-file", str(folder / "audit")) as (node,):
+        node.start()
+        async with aiohttp.ClientSession() as session:
+            await leader(session, [node])
+        folder.rename(tmp_path / "rotated")
+        with pytest.raises(reloading.NotReloaded, match=r"can't open the audit file .*: No such file"):
+            reloading.ask(node.process.pid)
+        folder.mkdir()
+        settings.write_text("ui = false")
+        with pytest.raises(reloading.NotReloaded, match="can't change ui"):
+            reloading.ask(node.process.pid)
+        assert (folder / "audit").exists()
 
 
 def test_a_process_that_is_no_server_is_not_said_to_be_reloaded():

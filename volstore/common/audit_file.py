@@ -64,6 +64,10 @@ class AuditFile:
             raise
         self.last, self._torn = last, False
 
+    def check_path(self) -> None:
+        """Raise OSError if `reopen` would. Any thread may call this, and it doesn't wait for the reader of a pipe."""
+        os.close(_open(self.path, os.O_NONBLOCK))
+
     def reopen(self) -> None:
         """Open the path again after a rotation. If this raises OSError, the old file stays in use."""
         opened = _open(self.path)
@@ -145,8 +149,8 @@ def _hash(last: str, body: bytes) -> str:
     return sha256(last.encode() + body).hexdigest()
 
 
-def _open(path: Path) -> int:
-    return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
+def _open(path: Path, flags: int = 0) -> int:
+    return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC | flags, 0o600)
 
 
 @contextlib.contextmanager

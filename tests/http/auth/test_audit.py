@@ -259,7 +259,8 @@ async def test_where_no_new_file_can_be_opened_the_old_one_goes_on(tmp_path: Pat
     folder.mkdir()
     log = AuditLog(folder / "a", enforce=True)
     folder.rename(tmp_path / "moved")
-    log.reopen()
+    with pytest.raises(FileNotFoundError):
+        log.reopen()
     await log.write(entry(1))
     await log.close()
     assert (tmp_path / "moved" / "a").read_text().count("\n") == 1

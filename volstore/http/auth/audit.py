@@ -127,7 +127,8 @@ class AuditLog:
         await asyncio.shield(self._add(entry))
 
     def reopen(self) -> None:
-        """Open the file again after it was rotated. If that fails, go on writing to the old file."""
+        """Open the file again after it was rotated. If this raises OSError, the old file stays in use."""
+        self._file.check_path()
         self._thread.submit(self._reopen)
 
     async def close(self) -> None:
