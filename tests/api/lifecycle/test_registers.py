@@ -30,6 +30,20 @@ async def test_an_objection_refuses_the_register_but_new_secrets_need_no_consent
     assert (status, answer["Warnings"], agent.drivers["p"].calls) == (200, "", [])
 
 
+async def test_a_create_that_changes_an_existing_volume_needs_the_drivers_consent_too(agent):
+    await create(agent)
+    before = (await agent.admin("GET", VOLUME))[1]["RequestedCapabilities"]
+    block = [{"AccessMode": "single-node-writer", "AttachmentMode": "block-device"}]
+    agent.drivers["p"].ValidateVolumeCapabilities = lambda request: {"message": "it is a file system"}
+    await create(agent, Secrets={"key": "new"})
+    status, text = await agent.admin("PUT", f"{VOLUME}/create", body(RequestedCapabilities=block))
+    assert (status, "it is a file system" in text) == (400, True)
+    assert (await create(agent, query="if_missing=true", RequestedCapabilities=block))["Warnings"] == ""
+    assert (await agent.admin("GET", VOLUME))[1]["RequestedCapabilities"] == before
+    await agent.runs("p", healthy=False)
+    assert "it isn't checked" in (await create(agent, RequestedCapabilities=block))["Warnings"]
+
+
 async def test_an_expansion_that_the_driver_refuses_fails_the_register(agent):
     disk = await registered(agent, Capacity=100)
     agent.faults["ControllerExpandVolume"] = ("OUT_OF_RANGE", "too large", False)
