@@ -1,10 +1,14 @@
 """A restore in a registry whose nodes, allocations and claims come from a scheduler."""
 
+from hashlib import sha256
+
 import pytest
 
 from tests.core.backups.helpers import backup_of, restore, stage
-from tests.core.machine import Machine, allocation, claim_volume, volume
+from tests.core.machine import Machine, allocation, claim_volume, grant_token, volume
 from volstore.backup.preview import tried, unlike_the_backup
+from volstore.core.acl.commands import DeleteAclToken, PutAclPolicy
+from volstore.core.acl.policy import parse_policy
 from volstore.core.backups import pause
 from volstore.core.backups.commands import RestoreBackup
 from volstore.core.claims.allocation_commands import PutAllocations
@@ -13,6 +17,7 @@ from volstore.core.kept import making_room
 from volstore.core.kept.commands import RestoreVolume
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import DeleteNode
+from volstore.core.store import tombstones
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 
 
@@ -130,6 +135,46 @@ def test_a_new_namespace_of_the_same_name_gets_nothing_of_the_former_tenants():
     for _ in range(2):
         assert keys_after(machine, backup) == {"db": "new", "own": "new"}
     assert machine.state.namespace("team").description == "new"
+
+
+def give_token(machine, name, namespace="team"):
+    rules = f'namespace "{namespace}" {{ policy = "write" }}'
+    machine.done(PutAclPolicy(name, "", rules, parse_policy(rules)))
+    machine.done(grant_token(name, sha256(name.encode()).digest(), name, "client", (name,)))
+
+
+@pytest.mark.parametrize("is_remembered", [True, False])
+def test_the_tokens_of_a_later_namespace_that_is_gone_too_get_nothing_of_the_former_tenants(is_remembered, monkeypatch):
+    if not is_remembered:
+        monkeypatch.setattr(tombstones, "KEPT", 1)
+    machine, backup = with_new_tenant()
+    give_token(machine, "stranger")
+    give_token(machine, "monitoring", "*")
+    machine.done(DeleteNamespace("team"))
+    trial = tried([backup_of(machine)], backup, RestoreBackup("r", keep_access=True), machine.clock)
+    (said,) = unlike_the_backup(trial)
+    assert said.startswith("namespace team and its volumes don't come back")
+    assert said.endswith("delete these tokens, and restore again: stranger")
+    for _ in range(2):
+        assert (keys_after(machine, backup), machine.state.namespace("team")) == ({}, None)
+    machine.done(DeleteAclToken("stranger"))
+    assert keys_after(machine, backup) == {"db": "former", "logs": "former"}
+
+
+@pytest.mark.parametrize("is_remembered", [True, False])
+def test_a_namespace_that_was_deleted_once_comes_back_for_its_own_tokens(is_remembered, monkeypatch):
+    if not is_remembered:
+        monkeypatch.setattr(tombstones, "KEPT", 1)
+    machine = registry()
+    machine.done(PutNamespace("team", "former"))
+    machine.done(RegisterVolumes([volume("db", namespace="team", secrets={"key": "former"})]))
+    give_token(machine, "older")
+    backup = backup_of(machine)
+    if is_remembered:
+        give_token(machine, "newer")
+    machine.done(DeregisterVolume("team", "db"))
+    machine.done(DeleteNamespace("team"))
+    assert keys_after(machine, backup) == {"db": "former"}
 
 
 @pytest.mark.parametrize("way", ["with the backup's tokens", "without the new namespace"])

@@ -84,7 +84,8 @@ def _volumes(state: State, backup: Backup) -> None:
 
 def _namespaces(state: State, backup: Backup) -> None:
     """A namespace stays if anything is left in it, because nobody could reach that without the namespace."""
-    wanted, with_kept = dict(backup.state.namespace_rows.rows), {row.namespace for row in state.kept}
+    wanted = {row.name: row for row in backup.state.namespace_rows.rows.values() if row.name not in backup.spared}
+    with_kept = {row.namespace for row in state.kept}
     for row in state.namespaces():
         if row.name in backup.spared:
             wanted[row.name] = row

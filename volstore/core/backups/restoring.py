@@ -8,8 +8,13 @@ Only a new cluster has no world to mirror. It becomes the backup.
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Iterator
+
 from msgspec.structs import replace
 
+from volstore.core.acl.rights import DENY
+from volstore.core.acl.rows import AclToken
 from volstore.core.attachments import fences
 from volstore.core.backups import declared, inheriting, pause, recovery
 from volstore.core.backups.access import RestoredAccess
@@ -23,7 +28,7 @@ from volstore.core.lifecycle.disks import lives
 from volstore.core.lifecycle.queue import operations, outcomes, restoring
 from volstore.core.lifecycle.rows import DELETE, DELETE_SNAPSHOT, NEVER, QUEUED
 from volstore.core.state import State
-from volstore.core.store import levels
+from volstore.core.store import levels, tombstones
 from volstore.core.volume_backups import ownership
 
 
@@ -57,12 +62,35 @@ def restored_access(state: State, backup: State, *, foreign: bool) -> RestoredAc
 
 def spared_namespaces(state: State, backup: State, *, keep_access: bool, foreign: bool) -> set[str]:
     """The namespaces that were deleted and made again since the backup. Their present tokens may be other people's, so
-    they must not get the backup's volumes. A new cluster's namespaces were made to receive the backup, and don't count.
+    they must not get the backup's volumes. That also holds if the later namespace is gone, and its tokens are left.
+    A new cluster's namespaces were made to receive the backup, and don't count.
     """
     if not (keep_access and state.has(levels.RESTORES_SPARE_NEW_TENANTS)) or is_news(state, backup, foreign=foreign):
         return set()
     former = {row.name: row.create_index for row in backup.namespaces()}
-    return {row.name for row in state.namespaces() if row.create_index > former.get(row.name, row.create_index)}
+    remade = {row.name for row in state.namespaces() if row.create_index > former.get(row.name, row.create_index)}
+    return remade | {name for name in _maybe_deleted_twice(state, backup) if any(newer_tokens(state, backup, name))}
+
+
+def _maybe_deleted_twice(state: State, backup: State) -> list[str]:
+    """The backup's namespaces that are gone, except those that were surely deleted only once since the backup."""
+    gone = [row.name for row in backup.namespaces() if state.namespace(row.name) is None]
+    if state.tombstones.floor > backup.index:
+        return gone
+    deletes = Counter(row.id for row in state.tombstones.since(backup.index) if row.kind == tombstones.NAMESPACE)
+    return [name for name in gone if deletes[name] > 1]
+
+
+def newer_tokens(state: State, backup: State, namespace: str) -> Iterator[AclToken]:
+    """Yield the tokens that have got a right in the namespace since the backup. A right in all namespaces doesn't
+    count, because it was meant for every owner of that name."""
+    access = state.access
+    for token in access.tokens:
+        if access.origin(token) is token and not access.expired(token, state.log_time):
+            acl, former = access.acl(token), backup.access.token(token.accessor_id)
+            rights = acl.capabilities(namespace) - acl.capabilities("") - {DENY}
+            if any(former is None or not backup.access.acl(former).allows(right, namespace) for right in rights):
+                yield token
 
 
 def restore(state: State, backup: State, *, keep_access: bool, foreign: bool, hosts_checked: bool) -> None:
