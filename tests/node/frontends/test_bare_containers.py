@@ -37,12 +37,15 @@ def host(monkeypatch):
 
         return ask
 
+    async def in_child_at(path, function):
+        return host.has_files if function is bare_containers._own_files else function(path)
+
     running = SimpleNamespace(container=Container("docker", "1"))
     monkeypatch.setattr(containers, "every", lambda: [running] * host.runs)
     monkeypatch.setattr(containers, "all_mounts", lambda _: host.inside)
     monkeypatch.setattr(mountinfo, "read", lambda: MountTable(host.table))
     monkeypatch.setattr(mount_points, "as_written", set)
-    monkeypatch.setattr(bare_containers.user_path, "in_child_at", answering(lambda: host.has_files))
+    monkeypatch.setattr(bare_containers.user_path, "in_child_at", in_child_at)
     monkeypatch.setattr(hold_starters, "stop_container", stop)
     monkeypatch.setattr(hold_starters, "start_containers", start)
     monkeypatch.setattr(hold_starters, "has_restart_policy", answering(lambda: host.has_policy))
@@ -80,3 +83,20 @@ async def test_a_later_node_agent_starts_the_container_after_the_mount(
     for _ in range(2):
         await later.look()
     assert host.deeds == before + after
+
+
+async def test_a_mount_point_below_a_link_is_known_by_both_its_names(host, tmp_path, monkeypatch):
+    written, real, asked = f"{tmp_path}/link/db", f"{tmp_path}/disk/db", []
+
+    async def lacking_folders(engine, paths):
+        asked.append(paths)
+
+    (tmp_path / "link").symlink_to("disk")
+    monkeypatch.setattr(mount_points, "as_written", lambda: {written})
+    monkeypatch.setattr(hold_starters, "lacking_folders", lacking_folders)
+    host.inside, watch = [BARE._replace(root=real)], BareContainers(tmp_path / "stopped", list)
+    await watch.look()
+    assert (host.deeds, asked) == (["stop"], [])
+    host.table = [ROOT, VOLUME._replace(point=real)]
+    await watch.look()
+    assert (host.deeds, asked[0]) == (["stop", "start"], {written, real})

@@ -27,7 +27,7 @@ def configured(fstab: Path = FSTAB, unit_directories: Iterable[Path] = UNIT_DIRE
 
     The mount points themselves aren't touched: their file systems may be dead, or a look may trigger an automount.
     """
-    return {_resolved(path) for path, _, _ in _entries(fstab, unit_directories)}
+    return {resolved(path) for path, _, _ in _entries(fstab, unit_directories)}
 
 
 def as_written(fstab: Path = FSTAB, unit_directories: Iterable[Path] = UNIT_DIRECTORIES) -> set[str]:
@@ -37,7 +37,7 @@ def as_written(fstab: Path = FSTAB, unit_directories: Iterable[Path] = UNIT_DIRE
 
 def lacking_netdev(path: str, fstab: Path = FSTAB, unit_directories: Iterable[Path] = UNIT_DIRECTORIES) -> list[Path]:
     """Return the files that mount a volume at this path without the option _netdev, and so too early in a boot."""
-    return [file for point, file in all_lacking_netdev(fstab, unit_directories) if _resolved(point) == path]
+    return [file for point, file in all_lacking_netdev(fstab, unit_directories) if resolved(point) == path]
 
 
 def all_lacking_netdev(
@@ -58,12 +58,13 @@ def _entries(fstab: Path, unit_directories: Iterable[Path]) -> list[tuple[str, s
 def written_options(source: str, path: str, command: Sequence[str], fstab: Path = FSTAB) -> list[str]:
     """Return the options that the user has written for this mount: first those in fstab, and then those in the
     `command` line of mount(8)."""
-    lists = [options for name, point, options in _of_fstab(fstab) if (name, _resolved(point)) == (source, path)][:1]
+    lists = [options for name, point, options in _of_fstab(fstab) if (name, resolved(point)) == (source, path)][:1]
     lists += re.findall(r"\0(?:-[a-np-z]*o\0?|--options[=\0])([^\0]+)", "\0".join(command))
     return [option for options in lists for option in options.split(",")]
 
 
-def _resolved(point: str) -> str:
+def resolved(point: str) -> str:
+    """Return a mount point as the kernel names it. This can hang with the file system of a parent directory."""
     path = Path(os.path.normpath(point))
     return str(path.parent.resolve() / path.name)
 

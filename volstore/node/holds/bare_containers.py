@@ -77,11 +77,14 @@ class BareContainers:
 
     async def look(self) -> bool:
         """Stop and start what is due. Returns whether the engines have done all that they were asked."""
-        paths = {*mount_points.as_written(), *self._permanent()}
+        real = {name: await _resolved(name) for name in mount_points.as_written()}
+        real |= {path: path for path in self._permanent()}  # `volstore mount` takes no path with a link.
+        paths = set(real.values())
         running, table = (containers.every(), mountinfo.read()) if paths else ([], MountTable(()))
         stopped = await asyncio.gather(*(self._stop_if_bare(each, table, paths) for each in running))
         started = [await self._start_if_mounted(each) for each in list(self._stopped)]
-        return all([*stopped, *started, await self._start_failed({path for path in paths if is_mounted(table, path)})])
+        mounted = {either for name, path in real.items() if is_mounted(table, path) for either in (name, path)}
+        return all([*stopped, *started, await self._start_failed(mounted)])
 
     async def _start_failed(self, mounted: set[str]) -> bool:
         """A container that binds a folder of the volume doesn't start without the mount, because its engine can't make
@@ -135,6 +138,14 @@ class BareContainers:
             replace_private(self._file, msgspec.json.encode(stopped))
         except OSError as error:  # They still count for as long as this node agent runs.
             log.warning("bare_containers_not_written", file=str(self._file), reason=error.strerror)
+
+
+async def _resolved(path: str) -> str:
+    """The kernel names a mount point without the links in its parents, as /var/srv/db if /srv is a link."""
+    try:
+        return await user_path.in_child_at(path, mount_points.resolved)
+    except HostRefused:  # No container starts on a file system that doesn't answer, and the next look asks again.
+        return path
 
 
 async def _awaits_volume(table: MountTable, path: str) -> bool:
