@@ -114,6 +114,9 @@ def test_a_job_does_not_write_beside_a_container_of_its_own_image(host, image, m
         ("-v /srv/db:/data -v /etc/pg:/etc/pg:ro", False),
         ("-v db:/data:ro -v /srv/db/dumps:/dumps", False),
         ("-v $MOUNT", False),
+        ("--mount src=db,dst=/data,readonly=true", True),
+        ("--mount src=db,dst=/data,readonly=false", False),
+        ("--mount src=db,dst=/data,ro=0", False),
     ],
 )
 def test_a_job_only_reads_if_each_of_its_mounts_of_the_volume_says_so(options, is_reader):

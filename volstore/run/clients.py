@@ -58,7 +58,7 @@ def only_reads(text: str, paths: Mapping[str, str]) -> bool:
     """Return whether a command with its scripts mounts the volumes into containers, and only read-only."""
     sources = "|".join([r"\$\{?VOLSTORE_PATH\w*", *map(re.escape, filter(None, (*paths, *paths.values())))])
     mounts = re.findall(rf"(?<![\w./-])(?:{sources})\b\S*[:=]/\S*", text)
-    return bool(mounts) and all(re.search(r"[.:,](ro|read-?only)\b", mount) for mount in mounts)
+    return bool(mounts) and all(re.search(r"[.:,](ro|read-?only)\b(?!=[0fF])", mount) for mount in mounts)
 
 
 def without_unsafe_policy(command: Sequence[str], volumes: Collection[str]) -> Sequence[str]:
