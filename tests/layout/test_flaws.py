@@ -27,6 +27,7 @@ THINGS = {
         "app": {"Config": {}},
         "mongo": {"Config": {"Volumes": {"/data/db/": {}}}},
         "grafana": {"Config": {"Volumes": {"/lib": {}}, "User": "472:0"}},
+        "distroless": {"Config": {"Volumes": {"/lib": {}}, "User": "nonroot"}},
     },
     "volume": {
         "old": {"Driver": "local"},
@@ -37,7 +38,12 @@ THINGS = {
         "mail": {"Driver": "volstore"},
     },
     "container": {"lender": {"Id": "0" * 64, "Config": {"Hostname": "0" * 12}, "Mounts": OF_LENDER}},
-    "pod": {"lending": {"InfraContainerID": "lender"}, "bare": {}},
+    "pod": {
+        "lending": {"InfraContainerID": "lender"},
+        "bare": {"SharedNamespaces": ["ipc", "net", "uts"], "InfraConfig": {"uts_ns": "private"}},
+        "loose": {"CreateInfra": False},
+        "open": {"SharedNamespaces": ["ipc", "net", "uts"], "InfraConfig": {"uts_ns": "host"}},
+    },
 }
 RUN = "docker run -v /srv/db:/data"
 
@@ -88,6 +94,7 @@ def flaws(monkeypatch):
         "sh -c 'psql --no-password shop; mysqladmin ping -p$PW; redis-cli -a \"$PW\" ping; cp -pr a b'",
         "docker run -v db:/data app",
         "podman run -v /srv/db:/data --image-volume tmpfs --pod bare mongo",
+        "podman run -v /srv/db:/data --pod loose --hostname db app",
         "sh -c 'PASSWORD=$(cat /pw) docker run -v /opt:/data app'",
     ],
 )
@@ -113,7 +120,8 @@ async def test_a_sound_command_has_no_flaw(flaws, line):
         (f"{RUN} -v /opt/app.conf:/config/users_database.yml app", "add :ro"),
         (f"{RUN} -v /opt/app.conf:/app/config.db app", "the file /opt/app.conf"),
         (f"{RUN} --volume-driver volstore -v old:/a app", "docker volume rm old`"),
-        (f"{RUN} grafana", "--on-start 'install -d -o 472 /srv/db/lib'"),
+        (f"{RUN} grafana", "--on-start 'mkdir -p /srv/db/lib && chown 472 /srv/db/lib'"),
+        (f"{RUN} distroless", "If the image has no program id, leave that out, and copy the folder from the image"),
         (f"{RUN} grafana", "also replace that mount by `-v /srv/db/data:/data`"),
         (f"{RUN} --network host app", "add `--hostname volstore-db --add-host volstore-db:127.0.0.1`"),
         (f"{RUN} --uts host app", "remove `--uts host`"),
@@ -125,7 +133,9 @@ async def test_a_sound_command_has_no_flaw(flaws, line):
         ("docker-compose up", "needs Compose 2"),
         ("podman run -v db:/data app", "run `podman volume create --driver volstore db`"),
         ("podman run -v /srv/db:/data --pod lending app", "the local volume lent"),
-        ("podman run -v /srv/db:/data mongo", "--on-start 'install -d /srv/db/db'"),
+        ("podman run -v /srv/db:/data --pod loose app", "add `--hostname volstore-db`"),
+        ("podman run -v /srv/db:/data --pod open app", "remove `--uts host`"),
+        ("podman run -v /srv/db:/data mongo", "--on-start 'mkdir -p /srv/db/db'"),
     ],
 )
 async def test_a_flaw_of_a_command_is_named_with_its_cure(flaws, line, words):

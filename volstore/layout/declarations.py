@@ -124,6 +124,13 @@ def part_of_run(command: Sequence[str], volume: str) -> Part:
     )
 
 
+def in_pod(part: Part, shown: Mapping[str, Any]) -> Part:
+    """Add what `pod inspect` says about the host name. A pod's containers get its name only if they share `uts`."""
+    if "uts" not in (shown.get("SharedNamespaces") or ()):
+        return part._replace(host_name=part.host_name or "")
+    return part._replace(shares_names=(shown.get("InfraConfig") or {}).get("uts_ns") == "host")
+
+
 def _compose_mount(given: Mapping[str, Any], volumes: Mapping[str, Any]) -> Mount:
     kind, source = given["type"] if given["type"] in (BIND, VOLUME) else MEMORY, given.get("source") or ""
     declared = (volumes.get(source) or {}) if kind == VOLUME else {}

@@ -150,8 +150,9 @@ class Review:
     async def _completed(self, part: Part) -> Part:
         """Add what a part gets from other containers, from its pod and from its image."""
         lenders = list(part.borrows)
-        if part.pod and (pod := await self._inspect("pod", part.pod)) and pod.get("InfraContainerID"):
-            lenders.append(pod["InfraContainerID"])
+        if part.pod and (pod := await self._inspect("pod", part.pod)):
+            part = declarations.in_pod(part, pod)
+            lenders += filter(None, [pod.get("InfraContainerID")])
         for name in lenders:
             part = part.above((await self._container(name)).mounts)
         if part.image and part.named_after and (other := await self._inspect("container", part.named_after)):

@@ -245,8 +245,8 @@ def _places_that_stay(layout: Layout) -> Iterator[Flaw]:
             f"{what if mount.source else 'the unnamed volume'}, which {at}, would stay on the host",
             f"replace that mount by {line}" if mount.source else f"add {line}, in place of any other mount there",
         )
-        if not mount.is_read_only and (layout.engine == PODMAN or _owner_option(layout, part)):
-            owners[folder] = _owner_option(layout, part) or owners.get(folder, "")
+        if not mount.is_read_only and (layout.engine == PODMAN or _owner(layout, part)):
+            owners[folder] = _owner(layout, part) or owners.get(folder, "")
     for part, mount in every:
         if (top := _own_path(layout, mount)) and top in folders.crowded and not mount.is_read_only:
             yield Flaw(
@@ -258,21 +258,27 @@ def _places_that_stay(layout: Layout) -> Iterator[Flaw]:
         volume = next(iter(layout.paths))
         yield Flaw("the volume has no path for such a bind", f"write /srv/{volume} in place of the - after {volume}")
     if owners:
-        script = "; ".join(f"install -d {owner}{shlex.quote(str(folder))}" for folder, owner in owners.items())
+        script = "; ".join(_making(shlex.quote(str(folder)), owner) for folder, owner in owners.items())
+        hook = f"add `--on-start {shlex.quote(script)}` after volstore service install"
+        without_id = ". If the image has no program id, leave that out, and copy the folder from the image instead"
         yield Flaw(
             "the new folders must exist before the start, and belong to the container's user",
-            f"begin your --on-start with `{script}`" if layout.hooks else f"add `--on-start {shlex.quote(script)}` "
-            "after volstore service install",
-        )  # fmt: skip
+            (f"begin your --on-start with `{script}`" if layout.hooks else hook) + without_id * ("$(" in script),
+        )
 
 
-def _owner_option(layout: Layout, part: Part) -> str:
-    """Return the option of install(1) that gives a folder to the container's user. Only the image knows its names."""
+def _making(folder: str, owner: str) -> str:
+    """The hook runs before each start, so it must leave the folder's mode as the program has set it."""
+    return f"mkdir -p {folder} && chown {owner} {folder}" if owner else f"mkdir -p {folder}"
+
+
+def _owner(layout: Layout, part: Part) -> str:
+    """Return the shell's word for the number of the container's user, or "" for root. Only the image knows names."""
     user = part.user.partition(":")[0]
     if user in ("", "0", "root"):
         return ""
     asking = f"$({layout.engine} run --rm --network none --entrypoint id {part.image} -u {user})"
-    return f"-o {user if user.isdigit() else asking} "
+    return user if user.isdigit() else asking
 
 
 def _folder_cure(mount: Mount, line: str) -> str:
