@@ -23,7 +23,8 @@ def test_a_container_waits_for_the_volume_from_fstab(lab, engine):
         a.sh(f"{engine} {RUN} --name {name} -v {folder}:/data bb sleep 600")
 
     def have_rows():
-        return all(a.run(f"{engine} exec {name} cat /data/rows").stdout == "500\n" for name in ("whole", "part"))
+        readings = (f"{engine} exec {name} cat /data/rows 2>/dev/null" for name in ("whole", "part"))
+        return all(a.run(reading).stdout == "500\n" for reading in readings)
 
     a.shut_down()
     b.sh("volstore mount db /srv/db")

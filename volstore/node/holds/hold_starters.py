@@ -32,6 +32,7 @@ START_SECONDS = 300.0
 _ENVIRONMENT = {"PATH": SYSTEM_PATH, "HOME": "/root"}
 _FACTS = "[{{json .Name}},{{json .HostConfig.RestartPolicy.Name}},{{json .State.Status}},{{json .State.StartedAt}},"
 _FACTS += "{{json .State.Error}}]"
+_FACTS_AND_MOUNTS = f"[{_FACTS},{{{{json .Mounts}}}}]"
 _STOP_FACTS = "[{{json .Config.StopSignal}},{{json .Config.StopTimeout}}]"
 _HEALTH_FACTS = "[{{json .Config}},{{json .State}}]"
 _HEALERS = frozenset(("com.docker.swarm.task.id", "autoheal"))
@@ -103,11 +104,14 @@ async def lacking_folders(engine: str, paths: Collection[str]) -> list[str]:
     if not (_docker_runs() if engine == DOCKER else _podman_has_run()):
         return []
     ids = (await _output(engine, "ps", "--all", "--quiet", "--no-trunc")).split()
-    return sorted(
-        name.lstrip("/")
-        for name, policy, status, started_at, error in (await _inspected(engine, _FACTS, ids) if ids else [])
-        if _is_meant_to_run(policy, status, started_at) and any(f"{path}/" in error for path in paths)
-    )
+    names = []
+    for facts, mounts in await _inspected(engine, _FACTS_AND_MOUNTS, ids) if ids else []:
+        name, policy, status, started_at, error = facts
+        if not error and should_run(engine, policy, status, started_at, error, booted=_boot_time()):
+            error = " ".join(mount["Source"] for mount in mounts)  # This podman doesn't say which mount has failed.
+        if _is_meant_to_run(policy, status, started_at) and any(f"{path}/" in error for path in paths):
+            names.append(name.lstrip("/"))
+    return sorted(names)
 
 
 def _is_meant_to_run(policy: str, status: str, started_at: str) -> bool:
