@@ -62,9 +62,7 @@ def test_the_manuals_container_finds_its_data_on_the_second_host(cluster, nodes)
     line = example.replace("db1", "mydb1").removesuffix("mydb")
     service = Service(cluster, "mydb1", nodes, lambda guest: f"{line} busybox sh /data/writer {guest.name} /data")
     service.reaches("a starts")
-    limits = nodes[0].sh(
-        "cat $(find /sys/fs/cgroup/system.slice/mydb1.service -path '*libpod-payload*' -name pids.max)"
-    )
+    limits = nodes[0].sh("cat $(find /sys/fs/cgroup -path '*/libpod-*' -name pids.max)")
     assert "2048" in limits.split()
     cluster.sh("volstore volume move mydb1 b")
     service.reaches("a starts", "a stops", "b starts")
