@@ -7,8 +7,10 @@ import pytest
 from tests.core.backups.helpers import backup_of, restore, stage
 from tests.core.machine import Machine, allocation, claim_volume, grant_token, volume
 from volstore.backup.preview import tried, unlike_the_backup
-from volstore.core.acl.commands import DeleteAclToken, PutAclPolicy
+from volstore.core.acl.commands import DeleteAclPolicy, DeleteAclToken, PutAclPolicy, PutAclRole
+from volstore.core.acl.methods import PutAuthMethod, PutBindingRule
 from volstore.core.acl.policy import parse_policy
+from volstore.core.acl.rows import MethodConfig
 from volstore.core.backups import pause
 from volstore.core.backups.commands import RestoreBackup
 from volstore.core.claims.allocation_commands import PutAllocations
@@ -137,9 +139,13 @@ def test_a_new_namespace_of_the_same_name_gets_nothing_of_the_former_tenants():
     assert machine.state.namespace("team").description == "new"
 
 
-def give_token(machine, name, namespace="team"):
+def give_policy(machine, name, namespace="team"):
     rules = f'namespace "{namespace}" {{ policy = "write" }}'
     machine.done(PutAclPolicy(name, "", rules, parse_policy(rules)))
+
+
+def give_token(machine, name, namespace="team"):
+    give_policy(machine, name, namespace)
     machine.done(grant_token(name, sha256(name.encode()).digest(), name, "client", (name,)))
 
 
@@ -154,11 +160,57 @@ def test_the_tokens_of_a_later_namespace_that_is_gone_too_get_nothing_of_the_for
     trial = tried([backup_of(machine)], backup, RestoreBackup("r", keep_access=True), machine.clock)
     (said,) = unlike_the_backup(trial)
     assert said.startswith("namespace team and its volumes don't come back")
-    assert said.endswith("delete these tokens, and restore again: stranger")
+    assert said.endswith("take those rights away, and restore again: token stranger")
     for _ in range(2):
         assert (keys_after(machine, backup), machine.state.namespace("team")) == ({}, None)
     machine.done(DeleteAclToken("stranger"))
     assert keys_after(machine, backup) == {"db": "former", "logs": "former"}
+
+
+def give_login(machine, bind_type, bind_name, selector="", *, new=True):
+    machine.done(PutAuthMethod("m", "JWT", "local", 3600 * 10**9, MethodConfig(), b"key"))
+    machine.done(PutBindingRule("rule", "", "m", selector, bind_type, bind_name, new))
+
+
+@pytest.mark.parametrize(
+    ("policy", "login", "named"),
+    [
+        ("anonymous", None, "policy anonymous"),
+        ("of-team", ("policy", "of-team"), "binding rule rule (policy of-team)"),
+        ("of-team", ("policy", "of-${value.group}"), "binding rule rule (policy of-team)"),
+        ("of-team", ("role", "staff"), "binding rule rule (role staff)"),
+    ],
+)
+def test_a_later_owners_callers_without_a_token_get_nothing_of_the_former_tenants(policy, login, named):
+    machine, backup = with_new_tenant()
+    give_policy(machine, policy)
+    machine.done(PutAclRole("role-id", "staff", "", (policy,), True))
+    if login:
+        give_login(machine, *login)
+    machine.done(DeleteNamespace("team"))
+    trial = tried([backup_of(machine)], backup, RestoreBackup("r", keep_access=True), machine.clock)
+    (said,) = unlike_the_backup(trial)
+    assert said.endswith(f"restore again: {named}")
+    assert keys_after(machine, backup) == {}
+    machine.done(DeleteAclPolicy(policy))
+    assert keys_after(machine, backup) == {"db": "former", "logs": "former"}
+
+
+@pytest.mark.parametrize(("selector", "comes_back"), [("", True), ('"others" in list.groups', False)])
+def test_logins_and_anonymous_rights_that_the_backup_has_too_keep_no_namespace_away(selector, comes_back):
+    machine = registry()
+    machine.done(PutNamespace("team"))
+    give_policy(machine, "anonymous")
+    give_policy(machine, "of-team")
+    give_login(machine, "policy", "of-${value.group}")
+    backup = backup_of(machine)
+    for command in (DeleteNamespace("team"), PutNamespace("team"), DeleteNamespace("team")):
+        machine.done(command)
+    give_policy(machine, "unbound")
+    give_policy(machine, "of-all", "*")
+    give_login(machine, "policy", "of-${value.group}", selector, new=False)
+    keys_after(machine, backup)
+    assert (machine.state.namespace("team") is not None) == comes_back
 
 
 @pytest.mark.parametrize("is_remembered", [True, False])

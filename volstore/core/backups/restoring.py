@@ -8,13 +8,16 @@ Only a new cluster has no world to mirror. It becomes the backup.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from volstore.core.acl.rights import DENY
-from volstore.core.acl.rows import AclToken
+from volstore.core.acl.methods import BIND_ROLE
+from volstore.core.acl.rights import DENY, Acl, glob_matches
+from volstore.core.acl.rows import BindingRule
+from volstore.core.acl.tables import ANONYMOUS, Access
 from volstore.core.attachments import fences
 from volstore.core.backups import declared, inheriting, pause, recovery
 from volstore.core.backups.access import RestoredAccess
@@ -62,14 +65,14 @@ def restored_access(state: State, backup: State, *, foreign: bool) -> RestoredAc
 
 def spared_namespaces(state: State, backup: State, *, keep_access: bool, foreign: bool) -> set[str]:
     """The namespaces that were deleted and made again since the backup. Their present tokens may be other people's, so
-    they must not get the backup's volumes. That also holds if the later namespace is gone, and its tokens are left.
+    they must not get the backup's volumes. That also holds if the later namespace is gone, and its rights are left.
     A new cluster's namespaces were made to receive the backup, and don't count.
     """
     if not (keep_access and state.has(levels.RESTORES_SPARE_NEW_TENANTS)) or is_news(state, backup, foreign=foreign):
         return set()
     former = {row.name: row.create_index for row in backup.namespaces()}
     remade = {row.name for row in state.namespaces() if row.create_index > former.get(row.name, row.create_index)}
-    return remade | {name for name in _maybe_deleted_twice(state, backup) if any(newer_tokens(state, backup, name))}
+    return remade | {name for name in _maybe_deleted_twice(state, backup) if any(newer_rights(state, backup, name))}
 
 
 def _maybe_deleted_twice(state: State, backup: State) -> list[str]:
@@ -81,16 +84,44 @@ def _maybe_deleted_twice(state: State, backup: State) -> list[str]:
     return [name for name in gone if deletes[name] > 1]
 
 
-def newer_tokens(state: State, backup: State, namespace: str) -> Iterator[AclToken]:
-    """Yield the tokens that have got a right in the namespace since the backup. A right in all namespaces doesn't
-    count, because it was meant for every owner of that name."""
+def newer_rights(state: State, backup: State, namespace: str) -> Iterator[str]:
+    """Name whatever has got a right in the namespace since the backup. A right in all namespaces doesn't count, because
+    it was meant for every owner of that name."""
+    for name, acl, former in _callers(state, backup.access):
+        rights = acl.capabilities(namespace) - acl.capabilities("") - {DENY}
+        if not all(former.allows(right, namespace) for right in rights):
+            yield name
+
+
+def _callers(state: State, of_backup: Access) -> Iterator[tuple[str, Acl, Acl]]:
+    """Yield each token, the anonymous policy, and each policy or role that a login may get: its name, its present
+    rights, and its rights in the backup."""
     access = state.access
     for token in access.tokens:
         if access.origin(token) is token and not access.expired(token, state.log_time):
-            acl, former = access.acl(token), backup.access.token(token.accessor_id)
-            rights = acl.capabilities(namespace) - acl.capabilities("") - {DENY}
-            if any(former is None or not backup.access.acl(former).allows(right, namespace) for right in rights):
-                yield token
+            former = of_backup.token(token.accessor_id)
+            yield f"token {token.accessor_id}", access.acl(token), Acl() if former is None else of_backup.acl(former)
+    yield f"policy {ANONYMOUS}", access.acl(None), of_backup.acl(None)
+    for rule in access.rules:
+        old = of_backup.rules.get(rule.id)
+        # With another selector, the rule may let other people in.
+        before = _bound_by(of_backup, old) if old is not None and old.selector == rule.selector else {}
+        for name, acl in _bound_by(access, rule).items():
+            yield f"binding rule {rule.id} ({name})", acl, before.get(name, Acl())
+
+
+def _bound_by(access: Access, rule: BindingRule) -> dict[str, Acl]:
+    """The rights of each role or policy that the rule may give. A user's claim may fill a `${…}` with any text."""
+    glob = re.sub(r"\$\{[^{}]*\}", "*", rule.bind_name)
+    if rule.bind_type == BIND_ROLE:
+        choices = {role.name: role.policies for role in access.roles}
+    else:  # A rule for management tokens has no name, so it matches no policy.
+        choices = {name: (name,) for name in access.policies.rows}
+    return {
+        f"{rule.bind_type} {name}": Acl(row.rules for row in map(access.policies.get, policies) if row is not None)
+        for name, policies in choices.items()
+        if glob_matches(glob, name)
+    }
 
 
 def restore(state: State, backup: State, *, keep_access: bool, foreign: bool, hosts_checked: bool) -> None:
