@@ -17,6 +17,7 @@ from volstore.core.claims.allocation_commands import PutAllocations
 from volstore.core.claims.rows import WRITE
 from volstore.core.kept import making_room
 from volstore.core.kept.commands import RestoreVolume
+from volstore.core.lifecycle.disks.lives import in_remade_namespace
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import DeleteNode
 from volstore.core.store import tombstones
@@ -227,6 +228,31 @@ def test_a_namespace_that_was_deleted_once_comes_back_for_its_own_tokens(is_reme
     machine.done(DeregisterVolume("team", "db"))
     machine.done(DeleteNamespace("team"))
     assert keys_after(machine, backup) == {"db": "former"}
+
+
+@pytest.mark.parametrize("keep_access", [True, False])
+def test_the_former_tenant_gets_nothing_of_a_later_namespace_that_is_gone(keep_access):
+    machine, backup = with_new_tenant()
+    for id in ("db", "own"):
+        machine.done(RegisterVolumes([volume(id, namespace="team", external_id=f"new-{id}", secrets={"key": "new"})]))
+        machine.done(DeregisterVolume("team", id))
+    machine.done(DeleteNamespace("team"))
+    assert keys_after(machine, backup, keep_access=keep_access) == {"db": "former", "logs": "former"}
+    hidden = {row.volume.external_id: in_remade_namespace(machine.state, row) for row in machine.state.kept}
+    assert hidden == {"new-db": True, "new-own": True}
+
+
+def test_a_namespace_that_was_deleted_once_comes_back_with_its_last_disks_and_its_bin():
+    machine = registry()
+    machine.done(PutNamespace("team"))
+    machine.done(RegisterVolumes([volume("db", namespace="team", secrets={"key": "first"})]))
+    backup = backup_of(machine)
+    machine.done(DeregisterVolume("team", "db"))
+    machine.done(RegisterVolumes([volume("db", namespace="team", external_id="next", secrets={"key": "next"})]))
+    machine.done(DeregisterVolume("team", "db"))
+    machine.done(DeleteNamespace("team"))
+    assert keys_after(machine, backup) == {"db": "next"}
+    assert [in_remade_namespace(machine.state, row) for row in machine.state.kept] == [False]
 
 
 @pytest.mark.parametrize("way", ["with the backup's tokens", "without the new namespace"])

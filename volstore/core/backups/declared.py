@@ -38,6 +38,8 @@ class Backup(NamedTuple):
     """Whether the cluster inherits what only the backup knows (inheriting.py)."""
     spared: set[str]
     """The namespaces that stay as they are, with their volumes, because their tokens may be those of other people."""
+    later: set[str]
+    """The IDs of the kept volumes that may be those of a namespace's later owner."""
 
 
 def _classes(state: State, backup: Backup) -> None:
@@ -78,13 +80,16 @@ def _plugins(state: State, backup: Backup) -> None:
 
 
 def _volumes(state: State, backup: Backup) -> None:
-    after_restore.bring_back(state, backup.state, backup.gone, backup.spared)
+    after_restore.bring_back(state, backup.state, backup.gone, backup.spared, backup.later)
     owners.follow_restore(state, backup.state)
 
 
 def _namespaces(state: State, backup: Backup) -> None:
     """A namespace stays if anything is left in it, because nobody could reach that without the namespace."""
     wanted = {row.name: row for row in backup.state.namespace_rows.rows.values() if row.name not in backup.spared}
+    for name in {row.namespace for row in state.kept if row.id in backup.later} & wanted.keys():
+        # With its former index, the namespace would own the later owner's kept volumes.
+        wanted[name] = replace(wanted[name], create_index=state.index)
     with_kept = {row.namespace for row in state.kept}
     for row in state.namespaces():
         if row.name in backup.spared:

@@ -150,7 +150,8 @@ def _change_in_place(
     gone = after_restore.deleted_disks(state, backup, knows_all=knows_all)
     shift = state.log_time - backup.log_time if foreign and backup.timers.measured else 0
     spared = spared_namespaces(state, backup, keep_access=access is None, foreign=foreign)
-    found = declared.Backup(backup, gone, access, shift, news, spared)
+    later = set() if news else after_restore.of_later_owners(state, backup)
+    found = declared.Backup(backup, gone, access, shift, news, spared, later)
     state.upload.clear()
     if news:
         state.index = max(state.index, backup.index + 1)

@@ -28,7 +28,7 @@ from volstore.core.lifecycle import guards
 from volstore.core.lifecycle.disks import lives
 from volstore.core.lifecycle.rows import DELETE, EXPAND, Disk, FullDisk
 from volstore.core.state import State
-from volstore.core.store import levels
+from volstore.core.store import levels, tombstones
 from volstore.core.store.tables import Table
 from volstore.core.volumes.rows import Capability, Key, StatedVolume, Volume, dates
 
@@ -46,9 +46,20 @@ def disk_key(volume: Volume) -> DiskKey:
     return volume.plugin_id, volume.external_id
 
 
-def bring_back(state: State, backup: State, gone: set[DiskKey], spared: set[str]) -> None:
+def of_later_owners(state: State, backup: State) -> set[str]:
+    """Return the IDs of the kept volumes of namespaces that were deleted since the backup, made again, and are gone
+    again. Their disks and secrets may be other people's."""
+    if not state.has(levels.RESTORES_SPARE_NEW_TENANTS):
+        return set()
+    # The newest tombstone comes first, so each namespace ends up with its earliest.
+    deleted = {row.id: row.index for row in state.tombstones.since(backup.index) if row.kind == tombstones.NAMESPACE}
+    homeless = (row for row in state.kept if state.namespace(row.namespace) is None)
+    return {row.id for row in homeless if row.volume.create_index > deleted.get(row.namespace, state.index)}
+
+
+def bring_back(state: State, backup: State, gone: set[DiskKey], spared: set[str], later: set[str]) -> None:
     """Register, define and drop the volumes as the table above says, except in the namespaces that are `spared`. `gone`
-    is the result of `deleted_disks`."""
+    is the result of `deleted_disks`, and `later` that of `of_later_owners`."""
     ours = (volume for volume in state.oldest_volumes() if volume.namespace not in spared)
     newer = [volume for volume in ours if backup.volume(volume.namespace, volume.id) is None]
     for volume in [row for row in newer if not is_needed(state, row) and not _is_renamed(state, backup, row, gone)]:
@@ -58,7 +69,7 @@ def bring_back(state: State, backup: State, gone: set[DiskKey], spared: set[str]
             continue
         present = state.volume(wanted.namespace, wanted.id)
         if present is None:
-            _register_again(state, backup, wanted, gone)
+            _register_again(state, backup, wanted, gone, later)
         elif _is_described_by(present, wanted, gone):
             _define(state, present, wanted)
             set_facts(state, present, dict.fromkeys(own_facts(state, present), "") | own_facts(backup, wanted))
@@ -148,9 +159,9 @@ def _define(state: State, present: Volume, wanted: Volume) -> None:
         state.put_volume(replace(new, modify_index=state.index, touch_index=state.index, modify_time=state.stamp), ())
 
 
-def _register_again(state: State, backup: State, wanted: Volume, gone: set[DiskKey]) -> None:
+def _register_again(state: State, backup: State, wanted: Volume, gone: set[DiskKey], later: set[str]) -> None:
     """Register a volume of the backup whose name is free, with the last disk that the name has had."""
-    row = _last_kept(state, wanted)
+    row = _last_kept(state, wanted, later)
     volume, facts = keeping.without_claims(wanted), own_facts(backup, wanted)
     if row is None:
         if disk_key(wanted) in gone:
@@ -167,11 +178,12 @@ def _register_again(state: State, backup: State, wanted: Volume, gone: set[DiskK
         keeping.register_again(state, volume, facts)
 
 
-def _last_kept(state: State, wanted: Volume) -> KeptVolume | None:
+def _last_kept(state: State, wanted: Volume, later: set[str]) -> KeptVolume | None:
     """Return the newest kept volume of the name. A volume that had left before the backup's volume came doesn't count,
-    and neither does the bin, whose volumes were deleted on purpose."""
+    and neither does a `later` owner's disk, or the bin, whose volumes were deleted on purpose."""
     for row in reversed(state.kept.named(wanted.namespace, wanted.id)):
-        if not row.in_bin and (row.disk == disk_key(wanted) or row.volume.create_index >= wanted.create_index):
+        is_successor = row.volume.create_index >= wanted.create_index and row.id not in later
+        if not row.in_bin and (row.disk == disk_key(wanted) or is_successor):
             return row
     return None
 
