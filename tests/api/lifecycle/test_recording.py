@@ -52,8 +52,8 @@ SUCCEEDING = {35, 48, 55, 62, 65, 66, 82, 83, 86, 95}
 95 repeats a delete."""
 WARNED = {40: "it keeps its secrets"}
 """Nomad removes the secrets, so the walk then does that explicitly."""
-UNCHECKED = {35, 43, 44}
-"""These registers change neither the disk nor the capabilities, so the driver isn't asked again."""
+UNCHECKED = {43}
+"""This register changes the volume, but neither its disk nor its capabilities, so the driver isn't asked again."""
 CLEANED_UP = {72, 75}
 """These copies fail, and a clean-up then looks for what they have left."""
 AS_LARGE_AS_THE_SOURCE = {73}

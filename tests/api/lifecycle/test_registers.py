@@ -67,6 +67,17 @@ async def test_a_register_succeeds_although_the_driver_hangs(agent, monkeypatch)
     assert (status, "didn't answer in time" in answer["Warnings"]) == (200, True)
 
 
+async def test_a_repeated_register_checks_a_volume_that_was_accepted_unchecked(agent):
+    agent.faults["ValidateVolumeCapabilities"] = ("UNAVAILABLE", "the storage is away", False)
+    for _ in range(2):
+        status, answer = await agent.admin("PUT", VOLUME, body(ExternalID="x"))
+        assert (status, "it isn't checked" in answer["Warnings"]) == (200, True)
+    agent.faults.clear()
+    status, text = await agent.admin("PUT", VOLUME, body(ExternalID="x"))
+    assert (status, "could not be found" in text) == (400, True)
+    assert (await agent.admin("GET", VOLUME))[0] == 200
+
+
 async def test_the_driver_is_asked_for_the_capacity_before_a_disk_grows(agent):
     disk = await registered(agent, RequestedCapacityMin=10)
     assert (await agent.admin("PUT", VOLUME, body(RequestedCapacityMin=20)))[0] == 200
