@@ -21,11 +21,19 @@ def test_a_reload_fails_for_as_long_as_the_server_refuses_its_settings():
             ("zzz = 1", "unknown key 'zzz'"),
             ('tls_crl_file = "/nowhere.pem"', "/nowhere.pem"),
             (f'audit_file = "{site.folder}/audit"', "a running server can't change audit_file: restart it"),
+            ('notify_program = "/nowhere"', "notify_program /nowhere is no file that the server's user may run"),
+            (f'notify_program = "{file}"', "is no file that the server's user may run"),
         ):
             file.write_text(f"{wrong}\n{sound}")
             code, said = site.run("server", "reload", pid)
             assert (code, "has refused the new settings" in said, why in said) == (1, True, True), said
         file.write_text(f'log_level = "debug"\nmax_connections = 999\n{sound}')
+        assert site.run("server", "reload", pid) == (0, "")
+        program = site.folder / "tell"
+        program.touch(0o700)
+        file.write_text(f'notify_program = "{program}"\n{sound}')
+        assert site.run("server", "reload", pid) == (0, "")
+        program.unlink()  # A program that has gone since must not hold up new certificates.
         assert site.run("server", "reload", pid) == (0, "")
 
 
