@@ -31,18 +31,22 @@ drbdmeta --force {number} v08 /dev/{group}/hand-meta flex-external create-md
 drbdmeta {number} v08 /dev/{group}/hand-meta flex-external apply-al
 drbdsetup new-resource hand; drbdsetup new-minor hand {number} 0
 drbdsetup attach {number} /dev/{group}/hand /dev/{group}/hand-meta flexible
-drbdsetup connect hand ipv4:{own}:{number} ipv4:{other}:{number} --protocol=C"""
+ip link add hand type wireguard; ip address add 10.99.0.{own.number}/24 dev hand; ip link set hand up
+wg set hand private-key /run/hand.key listen-port {number} \\
+    peer {key} endpoint {other.address}:{number} allowed-ips 10.99.0.{other.number}
+drbdsetup connect hand ipv4:10.99.0.{own.number}:{number} ipv4:10.99.0.{other.number}:{number} --protocol=C"""
 _SERVER_PORTS = {"a": 4656, "b": 4666}
 
 
 def writes(replicas: Replicas, rounds: int) -> list[Row]:
-    """The DRBD by hand has its default settings, in the same thin pools. The two take turns at going first. The
-    rounds are many and short, because the speed of an emulated guest drifts within seconds."""
+    """DRBD and WireGuard by hand have their default settings, and use the same thin pools. The two take turns at going
+    first. The rounds are many and short, because the speed of an emulated guest drifts within seconds."""
     first, second = hosts = replicas.settle()
     volume, device = replicas.create("speed", hosts), f"/dev/drbd{_BY_HAND}"
+    keys = {host: replicas.on(host, "umask 077; wg genkey | tee /run/hand.key | wg pubkey").strip() for host in hosts}
     for host, other in ((second, first), (first, second)):
         replicas.stop_writer(host)
-        ends = {"own": host.address, "other": other.address}
+        ends = {"own": host, "other": other, "key": keys[other]}
         replicas.on(host, _SET_UP_BY_HAND.format(number=_BY_HAND, group=host.pool.group, **ends))
     replicas.until(lambda: f"{_BY_HAND}: cs:Connected" in first.sh("cat /proc/drbd"), "the DRBD by hand connects")
     replicas.on(first, f"drbdsetup new-current-uuid {_BY_HAND} --clear-bitmap; drbdsetup primary {_BY_HAND}")
@@ -61,7 +65,8 @@ def writes(replicas: Replicas, rounds: int) -> list[Row]:
         found.append(Row(f"a synced write of {size}", median(ours), " ms", median(by_hand), most=1.05, note=spread))
     replicas.on(first, f"umount /srv/hand; volstore unmount {volume}")
     for host in hosts:
-        replicas.on(host, f"drbdsetup down hand; udevadm settle; lvremove -y {host.pool.group}/hand{{,-meta}}")
+        replicas.on(host, "drbdsetup down hand; ip link delete hand; udevadm settle")
+        replicas.on(host, f"lvremove -y {host.pool.group}/hand{{,-meta}}")
         replicas.start_writer(host)
     replicas.destroy(volume)
     replicas.settle()

@@ -19,7 +19,8 @@ POSTGRESQL = f"/usr/lib/postgresql/{15 if SUITE == 'bookworm' else 17}/bin"
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 PACKAGES = (
     "systemd dbus procps iproute2 curl python3 e2fsprogs postgresql python3-pexpect python3-pycurl"
-    " busybox-static runc conmon podman docker.io docker-compose" + (" docker-cli" if SUITE == "trixie" else "")
+    " wireguard-tools busybox-static runc conmon podman docker.io docker-compose"
+    + (" docker-cli" if SUITE == "trixie" else "")
 )
 _MASKED = (
     "systemd-logind getty.target console-getty systemd-sysctl systemd-binfmt systemd-pstore systemd-modules-load"

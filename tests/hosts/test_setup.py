@@ -88,11 +88,11 @@ os.system("ip address add 10.99.0.1/24 dev tun0")
 time.sleep(600)
 """
 _ORDER = """/opt/volstore/bin/python -c '
-from volstore.plugins.replicated import tunnel
-tunnel.stop_agent_before_tunnel(tunnel.Machine(None), "10.99.0.1")' """
+from volstore.plugins.replicated import vpn
+vpn.stop_agent_before_vpn(vpn.Machine(None), "10.99.0.1")' """
 
 
-def test_the_node_agent_stops_before_the_tunnel_of_the_copies(lab):
+def test_the_node_agent_stops_before_the_vpn_below_the_copies(lab):
     """The lab has no DRBD, so this calls that step of `setup node --replicated` alone."""
     host = lab.host("h1")
     host.write("/root/tunnel.py", _TUNNEL)

@@ -363,7 +363,7 @@ class Replicas:
             if not (host.is_on and host.root_disk.works):
                 host.boot()
             host.pause(False)
-            self.on(host, "ip neigh flush dev eth0 nud permanent; while ip rule del pref 7; do :; done")
+            self.on(host, "ip neigh flush dev eth0 nud permanent; while ip -6 rule del pref 7; do :; done")
             host.pool.restore()
 
         if not self.hub("ss -Hltn sport = :4646"):
@@ -373,5 +373,5 @@ class Replicas:
 
     def link_of(self, host, volume, up):
         """Cuts or mends the link of one volume only."""
-        rule = f"ip rule {'del' if up else 'add'} pref 7 ipproto tcp $end {self.minor(host, volume)} blackhole"
+        rule = f"ip -6 rule {'del' if up else 'add'} pref 7 ipproto tcp $end {self.minor(host, volume)} blackhole"
         self.on(host, f"for end in sport dport; do {rule}; done")

@@ -30,16 +30,16 @@ def test_a_standby_with_a_full_root_disk_has_an_obstacle_until_there_is_room(rep
     replicas.serves(standby)
 
 
-def test_a_shutdown_hands_the_service_over_before_the_tunnel_stops(replicas):
-    """This comes last, because the hosts keep their tunnel."""
+def test_a_shutdown_hands_the_service_over_before_the_owners_vpn_stops(replicas):
+    """This comes last, because the hosts keep their VPN."""
 
-    def use_tunnel(host, address):
+    def use_vpn(host, address):
         replicas.cluster.node(host.name, f"--replicated {host.pool.option} --replicate-on {address}")
 
     a, b = replicas.hosts["a"], replicas.hosts["b"]
     wireguard.set_up(a, b)
-    at_once(partial(use_tunnel, a, "10.99.0.1"), partial(use_tunnel, b, "10.99.0.2"))
-    replicas.until(lambda: replicas.on(a, "ss -Htn state established dst 10.99.0.2"), "DRBD uses the tunnel")
+    at_once(partial(use_vpn, a, "10.99.0.1"), partial(use_vpn, b, "10.99.0.2"))
+    replicas.until(lambda: "10.99.0.2:" in replicas.on(a, "wg show volstore0 endpoints"), "the tunnel uses the VPN")
     old, new = replicas.settle()
     old.run("systemctl poweroff --no-block &")
     replicas.until(lambda: not old.is_on, "the holder is off")

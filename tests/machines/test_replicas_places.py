@@ -1,4 +1,4 @@
-"""Copies move to other hosts and to other addresses while their service writes."""
+"""Copies move to other hosts while their service writes."""
 
 import re
 import shutil
@@ -7,7 +7,6 @@ from functools import partial
 
 import pytest
 
-from tests.machines import wireguard
 from tests.machines.disks import Model
 from tests.machines.lab import HUB, at_once
 from tests.machines.replicas import VOLUME
@@ -26,37 +25,6 @@ def test_a_working_copy_is_renewed_in_place(replicas):
     replicas.hub(f"volstore volume copy replace {VOLUME} {other.name} {other.name}")
     assert (replicas.settle(), replicas.writes(holder)) == (hosts, run)
     replicas.until(lambda: old - replicas.logical_volumes(other), "the old copy is erased")
-    replicas.compare_copies()
-
-
-def test_the_first_mount_names_a_closed_port(replicas):
-    holder, _ = replicas.settle()
-    replicas.link_between(up=False)
-    volume = replicas.new_name("closed")
-    replicas.hub(f"volstore volume create {volume} --class replicated --size 64MiB --hosts a,b")
-    replicas.until(lambda: "TCP port" in replicas.copies(volume)["a"]["Reason"], "the status names the port")
-    mounting = holder.run(f"volstore mount --wait 10s {volume} /srv/{volume}")
-    assert mounting.returncode == 1
-    assert f"TCP port {replicas.minor(holder, volume)}" in mounting.stdout
-    replicas.link_between(up=True)
-    replicas.in_step(volume)
-    replicas.destroy(volume)
-
-
-def test_a_host_gets_a_new_address_and_then_both_get_wireguard(replicas):
-    holder, other = hosts = replicas.settle()
-    run, before, new = replicas.writes(holder), replicas.copies()[other.name]["ID"], "10.0.0.77"
-    replicas.on(other, f"ip address del {other.address}/16 dev eth0; ip address add {new}/16 dev eth0")
-    replicas.on(other, cure(replicas, "--replicate-on"))
-    assert (replicas.settle(), replicas.copies()[other.name]["Address"]) == (hosts, new)
-    replicas.on(other, f"ip address add {other.address}/16 dev eth0")
-
-    wireguard.set_up(replicas.hosts["a"], replicas.hosts["b"])
-    for host in hosts:
-        replicas.on(host, f"volstore setup node --replicate-on 10.99.0.{host.address[-1]}")
-    replicas.until(lambda: replicas.on(other, "ss -Htn state established src 10.99.0.0/24"), "DRBD uses the tunnel")
-    assert (replicas.settle(), replicas.writes(holder), replicas.copies()[other.name]["ID"]) == (hosts, run, before)
-    at_once(*(partial(replicas.on, host, f"volstore setup node --replicate-on {host.address}") for host in hosts))
     replicas.compare_copies()
 
 
@@ -105,7 +73,10 @@ def test_a_removed_host_gets_no_more_writes(replicas):
     third, run = replicas.host("c"), replicas.writes(holder)
     replicas.hub(f"volstore volume copy replace {VOLUME} {other.name} c")
     replicas.in_step()
+    key = replicas.on(third, "wg show volstore0 public-key").strip()
+    assert key in replicas.on(holder, "wg show volstore0 peers")
     replicas.hub("volstore node remove c")
+    replicas.until(lambda: key not in replicas.on(holder, "wg show volstore0 peers"), "the holder drops the key of c")
     # A holder that knows its peer as outdated doesn't wait for that peer after a boot.
     replicas.until(lambda: replicas.drbd(holder).peer_disk == "Outdated", "the holder has gone on alone")
     replicas.stays(lambda: replicas.drbd(holder).connection == "StandAlone", "the holder stays apart", 10)

@@ -5,7 +5,7 @@ import compileall
 import contextlib
 from functools import partial
 
-from tests.machines import program
+from tests.machines import program, wire, wireguard
 from tests.machines.cluster import Cluster
 from tests.machines.lab import Lab, at_once
 from tests.machines.replicas import PATH, VOLUME, Replicas
@@ -37,6 +37,18 @@ def upgrade(replicas, host):
     replicas.on(host, "systemctl try-restart volstore-replicated")
 
 
+def kinds_of_problems(replicas):
+    return {problem["Kind"] for problem in replicas.cluster.api("GET", "/v1/operator/health")["Details"]}
+
+
+def is_in_tunnel(replicas, host, *volumes):
+    for volume in volumes or [VOLUME]:
+        port = replicas.minor(host, volume)
+        connections = partial(replicas.on, host, f"ss -Htn state established '( sport = :{port} or dport = :{port} )'")
+        replicas.until(lambda ask=connections: ask().count("%volstore0") >= 2, f"{volume} is in the tunnel")
+        replicas.in_step(volume)
+
+
 def fails_over(replicas):
     old, new = replicas.settle()
     old.link(up=False)
@@ -46,7 +58,7 @@ def fails_over(replicas):
 
 
 @contextlib.contextmanager
-def running_release(commit, guest_image, folder):
+def running_release(commit, guest_image, folder, *, with_vpn=False):
     release = check_out(commit, folder, "cluster", "volstore", "deploy")
     # Release 0.4.0 asks posix_spawn for a new session. For Debian 13, the hub has conda-forge's Python, which refuses.
     services = release / "volstore/setup/services.py"
@@ -58,6 +70,10 @@ def running_release(commit, guest_image, folder):
         cluster.sh(f"tar -cC {release} cluster volstore deploy 1<>{cluster.shared_disks[0]}")
         at_once(*(partial(install_release, cluster, name) for name in "ab"))
         replicas = Replicas(cluster, spare_disks="", options="")
+        if with_vpn:
+            wireguard.set_up(*map(replicas.guest, "ab"))
+            for host in at_once(*(partial(replicas.host, name) for name in "ab")):
+                replicas.on(host, f"volstore setup node --replicate-on 10.99.0.{host.address[-1]}")
         replicas.start()
         yield replicas
 
@@ -75,6 +91,7 @@ def upgrade_all_at_once(replicas, hosts):
     upgrade_server(replicas.cluster)
     script = f"{_SWITCH.format('/opt/source')}; volstore setup restart; systemctl start volstore-node"
     at_once(*(partial(replicas.on, host, script) for host in hosts))
+    is_in_tunnel(replicas, hosts[0])
 
 
 def test_an_upgrade_from_0_5_0_copies_nothing_whole_and_protects_the_attached_copies(guest_image, tmp_path):
@@ -102,11 +119,66 @@ def test_the_writer_outlasts_each_upgrade_and_fails_over_between_the_releases(gu
         for _ in hosts:
             fails_over(replicas)
         run = replicas.writes(holder)
+        assert f"{other.name} has no tunnel. Upgrade" in replicas.problems()
         upgrade(replicas, other)
+        is_in_tunnel(replicas, holder)
         assert (replicas.settle(), replicas.writes(holder)) == (hosts, run)
         fails_over(replicas)
         replicas.compare_copies()
         replicas.until(lambda: VOLUME not in replicas.problems(), "health doesn't name the volume")
+
+
+def test_volumes_wait_for_the_firewalls_rule_and_then_move_into_the_tunnel_unnoticed(guest_image, tmp_path):
+    with running_release(LAST_RELEASE, guest_image, tmp_path) as replicas:
+        holder, _ = hosts = replicas.settle()
+        second = replicas.create("second", hosts)
+        run, before = replicas.writes(holder), [replicas.whole_resyncs(host) for host in hosts]
+        for host in hosts:
+            replicas.on(host, wire.OLD_FIREWALL)
+        upgrade_server(replicas.cluster)
+        for host in hosts:
+            upgrade(replicas, host)
+        replicas.until(lambda: "no connection reaches a and b" in replicas.problems(), "health names the firewall")
+        assert (replicas.settle(), replicas.writes(holder)) == (hosts, run)
+        with wire.captured(replicas.lab) as capture:
+            wire.write_markers(replicas, holder, PATH)
+            assert capture.markers() > 1000
+
+        rules, kinds = wire.rules_in(replicas.problems()), set()
+        usual = kinds_of_problems(replicas)
+
+        def has_moved():
+            kinds.update(now := kinds_of_problems(replicas))
+            return not now & {"copies-unencrypted", "copies-await-tunnel"}
+
+        for host in hosts:
+            replicas.on(host, rules)
+        replicas.until(has_moved, "health has no volume in plain text")
+        replicas.stays(has_moved, "health has no volume in plain text", 15)
+        assert kinds - usual <= {"copies-await-tunnel"}
+        is_in_tunnel(replicas, holder, VOLUME, second)
+        assert (replicas.settle(), replicas.writes(holder)) == (hosts, run)
+        assert [replicas.whole_resyncs(host) for host in hosts] == before
+        with wire.captured(replicas.lab) as capture:
+            wire.write_markers(replicas, holder, PATH)
+            assert (capture.markers(), capture.size() > 2**20) == (0, True)
+        replicas.compare_copies()
+
+
+def test_a_move_into_the_tunnel_outlasts_a_power_cut_and_works_inside_the_owners_wireguard(guest_image, tmp_path):
+    with running_release(LAST_RELEASE, guest_image, tmp_path, with_vpn=True) as replicas:
+        holder, other = replicas.settle()
+        upgrade_server(replicas.cluster)
+        upgrade(replicas, other)
+        replicas.on(holder, f"{_SWITCH.format('/opt/source')}; systemctl restart --no-block volstore-node")
+        log = replicas.cluster.folder / "volstore.log"
+        replicas.until(lambda: "copies_move_into_tunnel" in log.read_text(), "the move begins")
+        holder.boot()
+        holder, _ = replicas.settle()
+        is_in_tunnel(replicas, holder)
+        assert "10.99.0." in replicas.on(holder, "wg show volstore0 endpoints")
+        wire.write_markers(replicas, holder, PATH)
+        replicas.compare_copies()
 
 
 def test_an_upgrade_from_0_4_0_gives_both_pools_their_room_back(guest_image, tmp_path):

@@ -6,9 +6,9 @@ from functools import partial
 
 import pytest
 
-from tests.machines import lvm, wireguard
+from tests.machines import lvm
 from tests.machines.lab import HUB, at_once
-from tests.machines.replicas import PATH, VOLUME, Replicas
+from tests.machines.replicas import PATH, VOLUME
 
 
 def in_volume(replicas, host, volume, script):
@@ -201,21 +201,3 @@ def test_a_backup_under_the_writer_has_all_earlier_records(replicas):
         assert list(map(int, numbers)) == list(range(1, acknowledged + 1))
     replicas.destroy(restored)
     replicas.compare_copies()
-
-
-def test_the_manuals_wireguard_carries_the_copies(own_cluster):
-    """Here the recipe comes before `setup node`, so it needs fresh guests."""
-    replicas = Replicas(own_cluster)
-    a, b = at_once(partial(own_cluster.guest, "a"), partial(own_cluster.guest, "b"))
-    wireguard.set_up(a, b)
-
-    def set_up(host, address):
-        replicas.hosts[host.name] = own_cluster.node(host.name, f"--replicated 1GiB --replicate-on {address}")
-
-    at_once(partial(set_up, a, "10.99.0.1"), partial(set_up, b, "10.99.0.2"))
-    volume = replicas.create("tunnelled", (a, b))
-    written = in_volume(replicas, a, volume, "head -c 4M /dev/urandom | tee file | md5sum")
-    assert int(b.sh("cat /sys/class/net/copies/statistics/rx_bytes")) > 4 * 2**20
-    b.boot()
-    replicas.in_step(volume)
-    assert in_volume(replicas, b, volume, "md5sum <file") == written

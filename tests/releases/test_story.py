@@ -33,7 +33,8 @@ async def test_the_story_applies_every_command_of_backups_and_replicates_a_volum
 
     await importlib.import_module("story_of_level_12").tell(do)
     await importlib.import_module("story_of_level_13").tell(do)
-    assert all(stored.used for stored in do.state.replicas.stored())
+    unused = [stored.table for stored in do.state.replicas.stored() if not stored.used]
+    assert unused == [do.state.replicas.last_move]  # That table came with level 15.
     await importlib.import_module("story_of_recoveries").tell(do)
     assert own_facts(do.state, do.state.volume("default", "theirs"))["backup_thinning"] == "7 daily"
     await importlib.import_module("story_of_lost_hosts").tell(do)

@@ -58,11 +58,11 @@ def test_a_person_is_not_bound_by_the_policy_and_is_told_of_each_failed_step(hos
     assert host.restarted == list(UNITS[1:])
 
 
-def test_a_host_with_copies_gets_the_filter_of_lvm_and_the_order_after_its_tunnel(tmp_path, monkeypatch):
+def test_a_host_with_copies_gets_the_filter_of_lvm_and_the_order_after_its_vpn(tmp_path, monkeypatch):
     machine, steps = Machine(None), Mock()
     machine.etc = tmp_path
     monkeypatch.setattr(replicated.lvm_filter, "add", steps.filter)
-    monkeypatch.setattr(replicated, "stop_agent_before_tunnel", steps.order)
+    monkeypatch.setattr(replicated, "stop_agent_before_vpn", steps.order)
     replicated.adjust_host(machine)
     assert steps.mock_calls == []
     (tmp_path / "replicated.toml").write_text('address = "10.0.0.1"\ngroup = "vg"\npool = "p"\n')

@@ -90,10 +90,9 @@ def test_no_unit_owns_what_another_users_unit_keeps() -> None:
         assert not Path(node).is_relative_to(server)
 
 
-def test_the_manuals_tunnel_stops_after_the_volumes_have_left() -> None:
+def test_the_usual_vpns_stop_after_the_volumes_have_left() -> None:
     def after(unit: str) -> list[str]:
         return " ".join(re.findall(r"^After=(.+)$", (DEPLOY / "systemd" / unit).read_text(), re.MULTILINE)).split()
 
-    (tunnel,) = re.findall(r"enable --now (wg-quick@\w+)", (DEPLOY.parent / "docs/setups/copies.md").read_text())
-    assert {f"{tunnel}.service", "tailscaled.service"} <= set(after("volstore-node.service"))
+    assert {"wg-quick@copies.service", "tailscaled.service"} <= set(after("volstore-node.service"))
     assert "volstore-node.service" in after("volstore-holds.service")

@@ -5,6 +5,8 @@ from __future__ import annotations
 import msgspec
 
 from tests.api.lifecycle.agent import ABLE
+from tests.core.replicas.cluster import tunnel_of
+from tests.ui.fleet import node_id
 from tests.ui.hosts import GIB, Host, send
 from volstore.core.replicas.rows import POOL_KEY
 from volstore.protocol import replicas
@@ -26,6 +28,7 @@ class ReplicatingHost(Host):
         node["CSIControllerPlugins"] = {PLUGIN: seen | {"ControllerInfo": ABLE}}
         node["Attributes"] |= Properties(replicates_on=self._address).texts(attribute_prefix(PLUGIN))
         node["Attributes"][f"csi.{PLUGIN}.controller_calls"] = "8"
+        node["Attributes"] |= tunnel_of(self.id, [node_id(number) for number in range(10)], address=self._address)
         super().register(node)
 
     def _pair(self, id):

@@ -246,6 +246,7 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
     OfCluster("copy_reports", WORLD),
     OfCluster("copy_lags", WORLD),
     OfCluster("leaving_copies", WORLD),
+    OfCluster("last_tunnel_move", WORLD),
     OfCluster("retired_copies", WORLD),
     # An earlier URL may have been given up, and messages to it would reach nobody or a stranger.
     OfCluster("notify_urls", WORLD),

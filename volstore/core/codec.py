@@ -46,6 +46,7 @@ import volstore.core.refused.commands
 import volstore.core.replicas.checks
 import volstore.core.replicas.commands
 import volstore.core.replicas.reports
+import volstore.core.replicas.tunnel_moves
 import volstore.core.schedules.commands
 import volstore.core.standbys.commands
 import volstore.core.standbys.inventories

@@ -12,7 +12,7 @@ from volstore.core.kept import bin, keeping, making_room, older_disks
 from volstore.core.lifecycle.disks import owners
 from volstore.core.nodes.commands import end_drains
 from volstore.core.replicas import following as replicas
-from volstore.core.replicas import hand_over
+from volstore.core.replicas import hand_over, tunnel
 from volstore.core.schedules import running as schedules
 from volstore.core.standbys import queue
 from volstore.core.state import State
@@ -49,6 +49,8 @@ def after_command(state: State, earlier_events: int) -> None:
         replicas.follow(state, state.events_from(earlier_events))
     if state.attachments.used:
         failures.follow(state, state.events_from(earlier_events))
+        if state.has(levels.TUNNEL):
+            tunnel.follow(state, state.events_from(earlier_events))
 
 
 def _has_only_added_a_new_disk(state: State, earlier_events: int) -> bool:
@@ -75,6 +77,8 @@ def raise_level(state: State, level: int) -> None:
     had_kept_volumes, had_main_volumes = state.has(levels.KEPT_VOLUMES), state.has(levels.MAIN_VOLUMES)
     if state.level < levels.THIN_COPIES <= level:
         replicas.follow_upgrade(state)
+    if state.level < levels.TUNNEL <= level:
+        tunnel.wake_all(state)
     state.level = level
     if state.has(levels.KEPT_VOLUMES) and not had_kept_volumes:
         older_disks.follow_upgrade(state)

@@ -14,7 +14,7 @@ import os
 import signal
 import ssl
 import traceback
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -80,6 +80,7 @@ from volstore.node.refresh import Refresh
 from volstore.node.registration import Registration, attributes
 from volstore.node.registry import Registry
 from volstore.node.replicas.copies import Copies, surroundings
+from volstore.node.replicas.tunnel import Tunnel
 from volstore.node.settings import NodeSettings
 from volstore.protocol import replica_notes
 from volstore.protocol.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
@@ -188,7 +189,10 @@ async def _parts(node: _Node) -> list[Part]:
     local_volumes = LocalVolumeWatch(names.is_listed, changed.set)
     last_boot, early_mounts = LastBoot(settings.state_dir, boot_id), EarlyMountWatch(changed.set)
     of_host = attributes() | last_boot.attributes()
-    about = partial(_about, settings, of_host, host_volumes, refresh, restic, own_disk, local_volumes, early_mounts)
+    declared = partial(_replicates_on, reconciler.plugins)
+    tunnel = Tunnel(node_id, settings.state_dir, declared, lambda: registry.servers, changed.set)
+    watches = (refresh, restic, own_disk, local_volumes, early_mounts, tunnel)
+    about = partial(_about, settings, of_host, host_volumes, [watch.attributes for watch in watches])
     registration = Registration(registry, reconciler.plugins.all, about, changed)
     if node.has_device:
         registration.heartbeats.hurry()
@@ -213,13 +217,14 @@ async def _parts(node: _Node) -> list[Part]:
     engines = None
     if node.engine_socket is not None:
         engines = VolumePlugin(node.engine_socket, registry, names, holds, refused, used_names)
-    status = partial(_status, node, registration, reconciler, host_volumes, engines)
+    status = partial(_status, node, registration, reconciler, host_volumes, engines, tunnel)
 
     # The parts get the node's work in this order. `fencing` is first, so that no other part delays a fence.
     # `group_locks` must precede `reconciler`, because the servers must hear of a lock in use before they get a report
     # on that work.
     parts: list[Part] = [
         fencing,
+        tunnel,
         Copies(surroundings(registry, reconciler, settings.state_dir, settings.socket), registration.heartbeats.hurry),
         group_locks,
         operations,
@@ -280,15 +285,17 @@ def _plugins(settings: NodeSettings, changed: asyncio.Event, tell_reconciler: Ca
     return Plugins(settings.plugins, on_change)
 
 
+def _replicates_on(plugins: Plugins) -> str:
+    """Return the address that a plugin with replicated volumes has declared, or ""."""
+    declared = (plugin.fingerprint.properties.replicates_on for plugin in plugins.all() if plugin.fingerprint)
+    return next(filter(None, declared), "")
+
+
 def _about(
     settings: NodeSettings,
     of_host: Mapping[str, str],
     host_volumes: HostVolumeWork,
-    refresh: Refresh,
-    restic: ResticWatch,
-    own_disk: OwnDiskWatch,
-    local_volumes: LocalVolumeWatch,
-    early_mounts: EarlyMountWatch,
+    watched: Sequence[Callable[[], Mapping[str, str]]],
 ) -> dict[str, Any]:
     """Return the fields of the node's registration, apart from its plugins."""
     return {
@@ -301,11 +308,7 @@ def _about(
             "volstore.roots": "true",
             **of_host,
             **host_volumes.attributes(),
-            **refresh.attributes(),
-            **restic.attributes(),
-            **own_disk.attributes(),
-            **local_volumes.attributes(),
-            **early_mounts.attributes(),
+            **{name: value for ask in watched for name, value in ask().items()},
             ATTRIBUTE: str(settings.fence_dir),
             GROUPS_ATTRIBUTE: "true",
             STAYS_APART: "true",
@@ -325,6 +328,7 @@ def _status(
     reconciler: Reconciler,
     host_volumes: HostVolumeWork,
     engines: VolumePlugin | None,
+    tunnel: Tunnel,
 ) -> dict[str, Any]:
     """Return the answer to a "status" request on the node agent's socket."""
     plugins = reconciler.plugins.all()
@@ -342,6 +346,7 @@ def _status(
         "BaseDir": node.settings.base_dir,
         "MountNamespace": str(Path("/proc/self/ns/mnt").readlink()),
         "Engines": engines and engines.status(),
+        "Tunnel": tunnel.status(),
         **reconciler.status(),
     }
 

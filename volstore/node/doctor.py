@@ -22,6 +22,7 @@ from volstore.common.text_files import Unreadable, parse_toml, read_text
 from volstore.linux.mounts import mountinfo
 from volstore.linux.mounts.mountinfo import MountTable
 from volstore.node.backups import program
+from volstore.node.replicas import tunnel_checks
 from volstore.node.replicas.notes import Notes
 from volstore.protocol import replica_notes
 
@@ -57,6 +58,8 @@ def examine(status: Mapping[str, Any] | str, control_socket: Path) -> Iterator[F
     else:
         yield from _or_ok(agent(status), "node agent", "it is registered, and its plugins are healthy")
         yield from _or_ok(_propagation(status), "propagation", f"mounts below {status['BaseDir']} propagate")
+        if status.get("Tunnel"):
+            yield from tunnel(status["NodeID"], status["Tunnel"])
         engines = status["Engines"]
         sockets = [control_socket, *status["PluginSockets"].values(), *([engines["Socket"]] if engines else [])]
         yield from _or_ok(open_sockets(map(Path, sockets)), "sockets", "none is open to all users")
@@ -98,6 +101,21 @@ def copies(directory: Path) -> Iterator[Finding]:
     ]
     if notes:
         yield from _or_ok(frozen, "copies", "no replicated disk is frozen")
+
+
+def tunnel(node_id: str, status: Mapping[str, Any]) -> Iterator[Finding]:
+    """Connect through the tunnel to each other host with replicated storage."""
+    peers = tunnel_checks.running_peers(status)
+    if status["Fault"]:
+        yield Finding(PROBLEM, "tunnel", status["Fault"], "mend that, and the node agent starts the tunnel by itself")
+    elif status["Peers"] is None:
+        yield Finding(WARNING, "tunnel", tunnel_checks.NO_PEERS_YET, "upgrade all servers")
+    elif not peers:
+        yield Finding(OK, "tunnel", "it is up, and no other host with a tunnel is running")
+    else:
+        for peer, proof in zip(peers, tunnel_checks.prove_all(node_id, peers), strict=True):
+            found = tunnel_checks.blockage(peer, proof)
+            yield Finding(PROBLEM, "tunnel", *found) if found else Finding(OK, "tunnel", f"it reaches {peer.name}")
 
 
 def restic() -> Finding:

@@ -59,7 +59,8 @@ WENT_BACK = "went-back"
 
 
 class Copy(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
-    """One of a volume's two copies. Its `id` is never used again, not even for a new copy on the same node."""
+    """One of a volume's two copies. Its `id` is never used again, not even for a new copy on the same node.
+    `address` is DRBD's, and lies inside the tunnel unless the disk still has to move there (tunnel.py)."""
 
     id: str
     node_id: str

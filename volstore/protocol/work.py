@@ -13,6 +13,7 @@ from volstore.protocol.fence_devices import OFF_SECONDS, STATUS_SECONDS
 from volstore.protocol.messages import Message
 from volstore.protocol.replicas import Replica, RetiredCopy
 from volstore.protocol.service_states import RUNNING
+from volstore.protocol.tunnel import Peers
 
 ATTACHING, ATTACHED, LEAVING, DETACHING = "attaching", "attached", "leaving", "detaching"
 FILE_SYSTEM, BLOCK_DEVICE = "file-system", "block-device"
@@ -410,3 +411,4 @@ class Work(Message, frozen=True, kw_only=True):
     revoked: list[Revoked] = []
     standbys: list[Standby] = []
     tickets: list[Ticket] = []
+    tunnel: Peers | None = None

@@ -11,14 +11,14 @@ import os
 import socket
 import uuid
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 
 from volstore.cli_common.output import Failed, echo
 from volstore.common.private_files import replace_private
-from volstore.common.text import host_and_port
 from volstore.common.text_files import Unreadable, parse_token, read_text
+from volstore.linux.routes import source_towards
 from volstore.tls.certificates import CertificateError, key_pem, new_key
 
 
@@ -122,12 +122,8 @@ _ASK_FOR_HOST = "Error: say by --host at which address other machines reach this
 
 def address_towards(servers: tuple[str, ...]) -> str:
     """Return the address from which this machine would reach one of the servers (HOST:PORT). Raises Failed."""
-    for server in servers:
-        with suppress(OSError):  # If this server can't be reached, there may be a route to the next.
-            family, kind, _, _, address = socket.getaddrinfo(*host_and_port(server), type=socket.SOCK_DGRAM)[0]
-            with socket.socket(family, kind) as unused:
-                unused.connect(address)
-                return str(unused.getsockname()[0])
+    if found := source_towards(servers):
+        return found
     raise Failed(f"Error: this machine has no route to {', '.join(servers)}")
 
 

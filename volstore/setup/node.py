@@ -30,6 +30,7 @@ from volstore.setup.joining import check_cluster, check_versions, client_of, con
 from volstore.setup.machine import Machine, secret_in, show_plan, write, write_key, write_once
 from volstore.setup.services import Service, services_of, wait_for
 from volstore.setup.storage import Storage, advise_class, give_class, topologies_of
+from volstore.setup.tunnel import show_tunnel
 from volstore.tls.certificates import CertificateError, public_pem, read_key
 
 _HEADING = "A node agent of volstore; `volstore node run --help` lists all settings."
@@ -109,6 +110,8 @@ class NodeSetup:
                 wait_for(self._services, storage.service, partial(_why_unhealthy, settings, storage.plugin_id))
         echo(f"{settings.name} is a node of the cluster")
         _show_plugins(settings)
+        if self._storages:
+            show_tunnel(lambda: _status(settings)["Tunnel"])
         for storage in self._storages:
             if storage.gets_class:
                 give_class(self._client(settings), self._class_maker(settings), storage.plugin_id)

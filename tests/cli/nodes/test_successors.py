@@ -59,7 +59,7 @@ def successor(lost, other=None):
         ([replicated("50GiB")], "--replicated 50GiB", ""),
         ([replicated("vg0")], "--replicated vg0", "needs the volume group vg0"),
         ([replicated("1GiB", "10.99.0.1")], "--replicated 1GiB --replicate-on 10.99.0.1", "the address 10.99.0.1"),
-        ([replicated("1GiB", "203.0.113.7")], "--replicated 1GiB --allow-public-address", ""),
+        ([replicated("1GiB", "203.0.113.7")], "--replicated 1GiB", ""),
         ([plugin("dir", "dir"), plugin("lvm-vg1", "lvm", LOCAL_KEY)], "--plugin dir --lvm vg1", "volume group vg1"),
         ([plugin("lvm-san", "lvm", SHARED_KEY)], "--lvm san --shared", "volume group san"),
         ([plugin("nfs", "dir", FOLDER_KEY, storage="nas:/x")], "--nfs nas:/x", ""),

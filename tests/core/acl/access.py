@@ -146,6 +146,7 @@ from volstore.core.refused.rows import RefusedUse
 from volstore.core.replicas import commands as replicas
 from volstore.core.replicas.checks import CompareCopies, ReportChecks
 from volstore.core.replicas.reports import ReportCopies, ReportPool
+from volstore.core.replicas.tunnel_moves import MoveIntoTunnel
 from volstore.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.core.standbys.commands import JoinQueue, JoinQueueAsJob, JoinQueueWithOthers, LeaveQueue, MoveVolume
 from volstore.core.standbys.inventories import ReportFindings, ReportInventory, ReportRemarks
@@ -308,6 +309,7 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (ReportCopies("n1", ()), {"n1"}),
     (ReportChecks("n1", ()), {"n1"}),
     (CompareCopies("p", "ext-v"), set()),
+    (MoveIntoTunnel("p", "ext-v", 1), set()),
     (ReportPool("p", "n1", 2, 1), {"n1"}),
     (ReportNewDisk("vop-1-0", 1, NewDisk(secret="s")), {"n1", "n2"}),
     (replicas.ReplaceCopy("p", "ext-v", "n1", "n2"), set()),

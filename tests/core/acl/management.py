@@ -46,6 +46,7 @@ from volstore.core.nodes.removal import RemoveLostNode
 from volstore.core.notify.commands import RecordTold, SetReceivers
 from volstore.core.replicas.checks import CompareCopies
 from volstore.core.replicas.commands import ReplaceCopy, UseCopy
+from volstore.core.replicas.tunnel_moves import MoveIntoTunnel
 from volstore.core.schedules.commands import RunSchedules
 from volstore.core.volume_backups.commands import (
     DeleteOthersBackups,
@@ -138,5 +139,6 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         ReplaceCopy,
         UseCopy,
         CompareCopies,
+        MoveIntoTunnel,
     )
 )

@@ -1,5 +1,8 @@
 """A registry with one replicated volume, and short words for what its hosts say."""
 
+import base64
+import hashlib
+
 from msgspec.structs import replace
 
 from tests.core.attachments.helpers import report
@@ -7,6 +10,7 @@ from tests.core.machine import Machine, allocation, fingerprint, node, volume
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import WRITE
+from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.joining.storage_class import AddStorageClass
 from volstore.core.lifecycle.commands import CreateVolumes, ReportCall, ReportNewDisk
 from volstore.core.lifecycle.guards import KNOWS_ROOTS
@@ -27,14 +31,23 @@ from volstore.core.volumes.rows import Topology, Volume
 from volstore.protocol.backup_jobs import RESTIC_ATTRIBUTE
 from volstore.protocol.plugin_properties import Properties, attribute_prefix
 from volstore.protocol.replicas import DETACHED, FORMATTED, IN_STEP, LET_GO, PROMOTE, STAYS_APART
+from volstore.protocol.tunnel import ENDPOINT, WORKS, proof_attribute
+from volstore.protocol.tunnel import KEY as TUNNEL_KEY
 
 KEY, DISK = ("default", "v"), ("p", "ext-v")
 GIB = 2**30
 
 
-def host(name, *, pool="", healthy=True, address="", sector=0, is_old=False, called=""):
+def tunnel_of(name, peers="abcdefghijklmnopqrstuvwxyz", proof=WORKS, address=""):
+    """The attributes of a host whose tunnel has this proof for each of these peers."""
+    key = base64.b64encode(hashlib.sha256(name.encode()).digest()).decode()
+    own = {TUNNEL_KEY: key, ENDPOINT: address or f"10.0.0.{ord(name[-1])}"}
+    return own | {proof_attribute(peer): proof for peer in peers if peer != name}
+
+
+def host(name, *, pool="", healthy=True, address="", sector=0, is_old=False, called="", tunnel=None):
     """The report of a node with replicated storage. With `is_old`, the node has release 0.4.0. `name` is its ID, and
-    also its name unless it is `called` otherwise."""
+    also its name unless it is `called` otherwise. `tunnel` replaces the attributes of a working tunnel."""
     info = NodeFlags(id=name, accessible_topology=Topology({POOL_KEY: pool or f"pool-{name}"}))
     able = ControllerFlags(supports_create_delete=True, supports_expand=True)
     row = node(
@@ -48,6 +61,7 @@ def host(name, *, pool="", healthy=True, address="", sector=0, is_old=False, cal
     ).texts(attribute_prefix("p"))
     attributes = {calls_attribute("p"): "4", KNOWS_ROOTS: "true", RESTIC_ATTRIBUTE: "0.18.0", **declared}
     attributes |= {} if is_old else {STAYS_APART: "true"}
+    attributes |= tunnel_of(name, address=address) if tunnel is None else tunnel
     return ReportNode(replace(reported(row), attributes=attributes), manages=True)
 
 
@@ -156,6 +170,13 @@ def held(*, standby=True, level=LEVEL):
     report(machine, "a", "a", staged=True)
     if standby:
         machine.done(JoinQueue(*KEY, "b", "boot", "run"))
+    return machine
+
+
+def in_plain_text():
+    """Like `held`, but the volume was made before the cluster had the tunnel, and hasn't moved yet."""
+    machine = held(level=14)
+    machine.done(AdoptLevel(LEVEL))
     return machine
 
 

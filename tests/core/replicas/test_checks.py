@@ -156,7 +156,7 @@ def test_the_cure_for_a_bad_sector_first_saves_that_part_from_the_other_copy(mac
 @pytest.mark.parametrize(
     ("source", "target", "words"),
     [
-        ({}, {}, "the link between address-of-a and address-of-b broke"),
+        ({}, {}, "the link between a and b broke"),
         ({"stalled": True}, {}, "stopped advancing"),
         ({"disk_failed": True}, {}, "the disk of a gave errors"),
         ({}, {"disk_failed": True}, "the disk of b gave errors"),
@@ -189,7 +189,7 @@ def test_a_person_discards_the_copy_of_a_restored_host_before_that_host_starts(m
 def test_a_standby_does_not_blame_the_port_while_a_resync_is_held_back(machine, source):
     machine.done(JoinQueue(*KEY, "b", "boot", "run"))
     part(machine)
-    for report, words in ((source, "operator health says why"), ({}, "TCP port")):
+    for report, words in ((source, "operator health says why"), ({}, "tries the tunnel")):
         found(machine, "a", **report)
         assert words in machine.state.standbys.get(*KEY, "b").obstacle
 

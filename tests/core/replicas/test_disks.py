@@ -209,7 +209,7 @@ def test_a_restore_takes_the_named_hosts_and_names_a_closed_port():
     assert nodes(row) == "ab"
     for node in "ab":
         sees(machine, node, disk="Inconsistent")
-    assert f"TCP port {row.port}" in named_view(machine.state, job).step
+    assert "node doctor on a and b" in named_view(machine.state, job).step
 
 
 def test_an_unused_volume_is_backed_up_from_a_current_copy():

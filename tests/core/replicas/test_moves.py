@@ -9,6 +9,7 @@ from tests.core.replicas.cluster import (
     ask,
     held,
     host,
+    in_plain_text,
     is_woken,
     pair,
     refusal,
@@ -129,7 +130,7 @@ def test_the_copy_of_a_silent_host_leaves_only_if_that_host_has_no_claim():
 
 
 def test_the_first_copy_follows_its_address_too():
-    machine = held()
+    machine = in_plain_text()
     machine.done(host("a", address="10.9.0.1"))
     assert [copy.address for copy in pair(machine).copies] == ["10.9.0.1", "address-of-b"]
     assert is_woken(machine, "b")

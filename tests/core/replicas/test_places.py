@@ -4,7 +4,20 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.replicas import troubles
-from tests.core.replicas.cluster import DISK, KEY, ask, create, creation, held, host, hosts, refusal, sees, work
+from tests.core.replicas.cluster import (
+    DISK,
+    KEY,
+    ask,
+    create,
+    creation,
+    held,
+    host,
+    hosts,
+    in_plain_text,
+    refusal,
+    sees,
+    work,
+)
 from volstore.core.attachments.commands import ReportAttachments
 from volstore.core.attachments.problems import of_hosts
 from volstore.core.attachments.rows import UnexpectedMount
@@ -113,7 +126,7 @@ def test_a_standby_of_a_new_volume_names_the_port_once_both_copies_have_started(
     for node in "ab":
         assert "port" not in machine.state.standbys.get(*KEY, "a").obstacle
         sees(machine, node, disk="Inconsistent")
-    assert f"TCP port {machine.state.replicas.get(DISK).port}" in machine.state.standbys.get(*KEY, "a").obstacle
+    assert "node doctor on a and b" in machine.state.standbys.get(*KEY, "a").obstacle
 
 
 def test_the_date_of_a_lag_stays_until_the_copy_is_current_or_replaced():
@@ -148,7 +161,7 @@ def test_a_new_address_does_not_cut_off_a_holder_whose_node_agent_restarts(resta
     def address():
         return machine.state.replicas.get(DISK).pair.sides("b")[0].address
 
-    machine = troubles.healthy()
+    machine = troubles.connected(in_plain_text())
     machine.done(restart)
     machine.done(host("b", address="new"))
     assert address() == "address-of-b"

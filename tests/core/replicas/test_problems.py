@@ -34,14 +34,19 @@ CASES = {
     "dead holder": (troubles.dead_holder, "away current", ONE, "service can start on b"),
     "taken over": (troubles.taken_over, "away:replace current", ONE, "because its host is down"),
     "starting": (troubles.peer_is_back, "current away", ONE, "hasn't started it yet"),
-    "old copy behind a broken link": (partial(troubles.peer_is_back, disk="UpToDate"), "current away", ONE, "TCP port"),
+    "old copy behind a broken link": (
+        partial(troubles.peer_is_back, disk="UpToDate"),
+        "current away",
+        ONE,
+        "node doctor",
+    ),
     "new disk": (partial(troubles.peer_is_back, fault="disk-lost"), "current away:replace", ONE, "To get a second"),
     "failed disk": (partial(troubles.peer_is_back, fault="disk-failed"), "current away:replace", ONE, "make room"),
     "holder's disk": (troubles.holder_without_disk, "away current", ONE, "first let the volume move to b"),
     "catching up": (troubles.catching_up, "current catching-up", ONE, "the copy on b is catching up (40%)"),
     "dead source": (troubles.source_is_dead, "away away", NONE, "only a backup has the data"),
     "older copy": (troubles.only_the_older_copy, "away away:use", NONE, "may lack writes, and waits"),
-    "unused and apart": (troubles.unused_and_apart, "away away", ONE, "a (address-of-a) and b (address-of-b)"),
+    "unused and apart": (troubles.unused_and_apart, "away away", ONE, "a (10.0.0.97) and b (10.0.0.98)"),
     "split": (troubles.split_brain, "away:use away:use", ["split-brain"], "use -- v a` or `volstore volume"),
     "frozen": (partial(troubles.holder_says, frozen=True), "current away", [*ONE, "volume-frozen"], "holds all reads"),
     "stuck": (
@@ -152,7 +157,7 @@ def test_a_new_volume_is_no_alarm_unless_its_copies_never_meet():
         sees(machine, node, disk="Inconsistent")
     assert all_texts(machine) == ""
     ((kind, text, *_),) = found(machine, later=problems.NEW_SECONDS)
-    assert (kind, text.count("reach each other on TCP port")) == (problems.NO_COPY, 1)
+    assert (kind, text.count("reach each other")) == (problems.NO_COPY, 1)
 
 
 def test_only_copies_that_the_registry_lacks_are_left_over():

@@ -1,7 +1,7 @@
 """The cluster with which a year begins: the last release on three guests, each of which is a server and a node.
 
-The copies travel through WireGuard. The hosts a and c have a pool file, and b has a spare disk. PostgreSQL runs in
-Docker on a or b, with its tables on the volume `pg` and its log on the volume `wal`. All hosts wait for the ledger.
+The hosts a and c have a pool file, and b has a spare disk. PostgreSQL runs in Docker on a or b,
+with its tables on the volume `pg` and its log on the volume `wal`. All hosts wait for the ledger.
 """
 
 import json
@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.invitations import with_tokens
-from tests.machines import ledger, package, pools, program, replicas, three_hosts, wireguard
+from tests.machines import ledger, package, pools, program, replicas, three_hosts
 from tests.machines.cache import cached
 from tests.machines.disks import USUAL
 from tests.machines.lab import Lab, at_once
@@ -84,12 +84,11 @@ def prepare_host(host, file):
 
 def storage_of(host):
     """The options for `volstore setup`."""
-    return f"--replicated {'vg0' if host.name == 'b' else '640MiB'} --replicate-on 10.99.0.{host.address[-1]}"
+    return f"--replicated {'vg0' if host.name == 'b' else '640MiB'}"
 
 
 def _install_release(*hosts):
     at_once(*(partial(prepare_host, host, package.of_release(LAST_RELEASE, RELEASES[-1].version)) for host in hosts))
-    wireguard.set_up(*hosts)
 
 
 def _make_cluster(a, b, c):

@@ -51,6 +51,11 @@ def small_packets_only(site, host, random):
     site.lab.in_hub(f"ip link set tap{host.number} mtu 1500")
 
 
+def lost_tunnel(site, host, random):
+    """A host that hasn't been upgraded yet has no tunnel."""
+    return host.run(f"ip link {random.choice(['delete volstore0', 'set volstore0 down'])}").returncode == 0
+
+
 def _kill(host, unit):
     """Returns whether the unit had a process."""
     return host.run(f"systemctl kill --kill-whom=main -s KILL {unit}").returncode == 0

@@ -35,7 +35,8 @@ _OPENINGS = [
 ]
 _OF_LINKS = [faults.pause, faults.pulled_cable, faults.flapping_cable, faults.one_way_link, faults.small_packets_only]
 _KILLS = [faults.killed_server, faults.killed_node_agent, faults.killed_plugin, faults.killed_runner]
-_FAULTS = [*_OF_LINKS * 5, *_KILLS * 3, faults.absent_backup_target, faults.power_cut, faults.power_cut_of_all]
+_OF_PARTS = [*_KILLS, faults.lost_tunnel]
+_FAULTS = [*_OF_LINKS * 5, *_OF_PARTS * 3, faults.absent_backup_target, faults.power_cut, faults.power_cut_of_all]
 _QUICK_UPKEEP = [upkeep.move, upkeep.drain, upkeep.growth, upkeep.replaced_copy, upkeep.comparison, upkeep.maintenance]
 _UPKEEP = [*_QUICK_UPKEEP * 3, upkeep.backup, upkeep.restore, upkeep.update, upkeep.reboot]
 _FAULTS_A_MONTH, _UPKEEP_A_MONTH = 20, 12

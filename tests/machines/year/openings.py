@@ -18,8 +18,6 @@ from tests.machines.three_hosts import LOAD_IMAGES, SAVE_IMAGES
 from tests.machines.year import laws, upkeep
 from tests.machines.year.beginning import HOSTS_OF, SERVICES, prepare_host
 
-_TUNNEL = "/etc/wireguard/copies.conf"
-
 
 def _is_named(site, words):
     """Health may stay clean only if the plug can still be pulled, which these faults rule out."""
@@ -54,7 +52,7 @@ def pulled_plug(site, service, random):
 
 
 def shutdown(site, service, random):
-    """The database still writes while it stops, so it needs the tunnel longest."""
+    """The database still writes while it stops, so it needs the other copy longest."""
 
     def switch_off():
         holder.run("systemctl poweroff --no-block &")
@@ -86,9 +84,9 @@ def _lose_root_disk(site, host, fault):
 
 
 def _dies_for_good(site, host):
-    """The owner follows "One lost host" in docs/guides/tasks.md, and has kept the host's key for WireGuard."""
+    """The owner follows "One lost host" in docs/guides/tasks.md."""
     volumes = [volume for volume in upkeep.VOLUMES if host in site.roles(volume)]
-    node, tunnel = site.tools.copies(volumes[0])[host.name]["NodeID"], host.sh(f"cat {_TUNNEL}")
+    node = site.tools.copies(volumes[0])[host.name]["NodeID"]
     survivor = next(site.hosts[name] for name in HOSTS_OF["pg"] if name != host.name)
     site.use_token_of(survivor)
     survivor.sh(SAVE_IMAGES)
@@ -99,8 +97,7 @@ def _dies_for_good(site, host):
     host.root_disk.erase()
     host.own_disk.erase()
     prepare_host(host, package.of_checkout())
-    host.write(_TUNNEL, tunnel, "600")
-    host.sh(f"systemctl enable --now wg-quick@copies; {LOAD_IMAGES}; {joining}")
+    host.sh(f"{LOAD_IMAGES}; {joining}")
     for service in (service for service, names in HOSTS_OF.items() if host.name in names):
         upkeep.install_service(site, host, service)
     for volume in volumes:

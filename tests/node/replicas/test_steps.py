@@ -181,8 +181,8 @@ def test_only_a_blank_pair_skips_its_first_sync(blank):
 
 def test_a_mount_that_waits_for_a_connection_names_the_addresses_and_the_port():
     seeking = replace(NEW, connection=drbd.CONNECTING)
-    assert why_closed(BLANK, seeking, 7801).endswith("10.0.0.1 reaches 10.0.0.2 on TCP port 7801")
-    assert "port" not in why_closed(BLANK, NEW, 7801)
+    assert why_closed(BLANK, seeking).endswith("with `volstore node doctor`")
+    assert "doctor" not in why_closed(BLANK, NEW)
 
 
 @pytest.mark.parametrize(

@@ -31,7 +31,7 @@ class Host(Model):
         self.without_discards = set()
 
     def storage(self, replicated="vg", address=ADDRESS, **more):
-        options = {"allow_public_address": False, "group_names": (), "token": None} | more
+        options = {"group_names": (), "token": None} | more
         (made,) = setup.from_options(self.machine, replicated, address, **options)
         return made
 
@@ -114,7 +114,10 @@ def modelled(folder, monkeypatch):
     (folder / "proc-drbd").write_text("version: 8.4.11 (api:1/proto:86-101)\n")
     monkeypatch.setattr(host, "_VERSION", folder / "proc-drbd")
     monkeypatch.setattr(host, "_UNITS", folder)
-    monkeypatch.setattr(host, "_is_taken", lambda address, port: False)
+    monkeypatch.setattr(host, "_is_taken", lambda port: False)
+    monkeypatch.setattr(host.routes, "has_address", lambda address: address != "10.0.0.99")
+    monkeypatch.setattr(host.wireguard, "why_unfit", lambda: "")
+    monkeypatch.setattr(host.wireguard, "_INTERFACES", folder)
     monkeypatch.setattr("volstore.linux.devices.block_devices.read_from_each", model.read)
     monkeypatch.setattr(mappings, "_takes_discards", lambda device: device.name not in model.without_discards)
     monkeypatch.setattr(pool, "TRY_AGAIN_SECONDS", 0)

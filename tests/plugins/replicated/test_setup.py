@@ -28,7 +28,7 @@ def assert_refused(fresh, said, *arguments, **options):
 @pytest.mark.parametrize(
     ("storage", "address", "said"),
     [
-        (None, ADDRESS, "need --replicated"),
+        (None, ADDRESS, "needs --replicated"),
         ("", ADDRESS, "no usable name"),
         ("/dev/sdb", ADDRESS, "vgcreate vg0 /dev/sdb"),
         ("50", ADDRESS, "at least 256 MiB"),
@@ -37,17 +37,16 @@ def assert_refused(fresh, said, *arguments, **options):
         ("other", ADDRESS, "no volume group other"),
         ("vg", "host-a", "no IP address"),
         ("vg", "127.0.0.1", "other hosts can't"),
-        ("vg", "203.0.113.5", "public address"),
-        ("vg", "2001:db8::1", "public address"),
+        ("vg", "10.0.0.99", "doesn't have 10.0.0.99"),
     ],
 )
 def test_bad_options_are_refused_before_anything_is_written(fresh, storage, address, said):
     assert_refused(fresh, said, storage, address)
 
 
-@pytest.mark.parametrize(("address", "insists"), [("100.64.0.1", False), ("fd00::1", False), ("203.0.113.5", True)])
-def test_a_repeated_setup_keeps_the_address_and_changes_nothing(fresh, address, insists):
-    before = fresh.set_up("vg", address, allow_public_address=insists).settings, list(fresh.writes)
+@pytest.mark.parametrize("address", ["100.64.0.1", "fd00::1", "203.0.113.5"])
+def test_a_repeated_setup_keeps_the_address_and_changes_nothing(fresh, address):
+    before = fresh.set_up("vg", address).settings, list(fresh.writes)
     assert (fresh.set_up("vg", None).settings, fresh.writes) == before
     assert all(map(is_marked, fresh.storage().files()))
 
@@ -69,13 +68,22 @@ def test_a_host_with_another_drbd_is_refused(fresh, tmp_path):
 
 
 def test_a_taken_port_is_refused_if_volumes_get_it_soon(monkeypatch, capsys):
-    with socket.create_server(("127.0.0.1", 0)) as listener:
+    with socket.create_server(("::1", 0), family=socket.AF_INET6) as listener:
+        monkeypatch.setattr(host, "PORTS", [listener.getsockname()[1]])
+        host.check_ports()
+        assert capsys.readouterr().err == ""
+    with socket.create_server(("::", 0), family=socket.AF_INET6) as listener:
         monkeypatch.setattr(host, "PORTS", ports := [listener.getsockname()[1]])
-        host.check_ports("127.0.0.1")
-        assert f"uses port {ports[0]}" in capsys.readouterr().err
+        host.check_ports()
+        assert f"listens on port {ports[0]}" in capsys.readouterr().err
         monkeypatch.setattr(host, "_FIRST_PORTS", ports)
         with pytest.raises(Failed, match="move that program"):
-            host.check_ports("127.0.0.1")
+            host.check_ports()
+
+
+def test_a_host_that_cannot_run_the_tunnel_is_refused(fresh, monkeypatch):
+    monkeypatch.setattr(host.wireguard, "why_unfit", lambda: "the program wg is missing")
+    assert_refused(fresh, "needs a tunnel, but the program wg is missing")
 
 
 def test_the_two_plugins_never_share_a_group(fresh):
@@ -142,17 +150,16 @@ def test_a_removal_stops_the_devices_and_keeps_the_data(fresh, tmp_path, monkeyp
     fresh.note()
     monkeypatch.setattr(Note, "device", tmp_path)
     fresh.ran.clear()
-    (step,) = setup.stopping_steps(fresh.machine)
+    step, of_tunnel = setup.stopping_steps(fresh.machine)
     step.do()
+    of_tunnel.do()
     assert (fresh.ran[0], list(fresh.mapper.iterdir()), len(fresh.volumes)) == ("drbdsetup", [], 3)
 
 
-@pytest.mark.parametrize(("has_old", "expected"), [(True, ADDRESS), (False, "10.0.0.77")])
-def test_auto_replaces_only_an_address_that_the_host_has_lost(fresh, monkeypatch, capsys, has_old, expected):
-    monkeypatch.setattr(host, "has_address", lambda address: has_old)
-    monkeypatch.setattr(setup, "address_towards_servers", lambda machine, token: "10.0.0.77")
-    assert fresh.set_up().set_up(None, "auto").settings.address == expected
-    assert ("won't be encrypted" in capsys.readouterr().err) != has_old
+def test_setup_can_be_repeated_on_a_host_that_has_lost_its_address(fresh, monkeypatch):
+    fresh.set_up()
+    monkeypatch.setattr(host.routes, "has_address", lambda address: False)
+    assert fresh.set_up("vg", None).settings.address == ADDRESS
 
 
 def test_a_rehearsal_never_changes_the_kernel(fresh):

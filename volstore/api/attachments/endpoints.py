@@ -36,6 +36,7 @@ from volstore.core.lifecycle.actions.expanding import owed_by
 from volstore.core.lifecycle.commands import CancelVolumeOperation
 from volstore.core.lifecycle.rows import OPERATION_PREFIX
 from volstore.core.nodes.rows import reported
+from volstore.core.replicas.tunnel import peers_of
 from volstore.core.standbys import one_writer
 from volstore.core.standbys.rows import Standby
 from volstore.core.state import State
@@ -103,6 +104,7 @@ class ReadWork(Struct, frozen=True):
             revoked=[work.Revoked(plugin_id=note.plugin_id, external_id=note.external_id) for note in host.revoked],
             standbys=[_standby(state, row) for row in state.standbys.on_node(host.id)],
             tickets=ticket_views(state, host.id),
+            tunnel=peers_of(state, host.id),
         )
         rows = [*attached, *(state.attachments.get(operation.attachment_key) for operation in operations)]
         secrets = [attachment.secrets for attachment in view.attachments] + [

@@ -28,7 +28,7 @@ from volstore.core.nodes.crashes import of_crashed_hosts
 from volstore.core.nodes.own_disk import of_own_disks
 from volstore.core.problem import KINDS, Problem
 from volstore.core.refused.reading import of_refused_uses
-from volstore.core.replicas import check_problems, room, sick_hosts
+from volstore.core.replicas import check_problems, room, sick_hosts, tunnel_problems
 from volstore.core.replicas import problems as copies
 from volstore.core.schedules.consistency import of_inconsistent_schedules
 from volstore.core.schedules.running import of_schedules
@@ -114,6 +114,10 @@ CHECKS = [
     Check(
         lambda seen: copies.of_all(seen.state, seen.now),
         lambda seen, volume: copies.of_one(seen.state, volume, seen.now),
+    ),
+    Check(
+        lambda seen: tunnel_problems.of_all(seen.state, seen.now),
+        lambda seen, volume: tunnel_problems.of_one(seen.state, volume, seen.now),
     ),
     Check(lambda seen: room.of_pools(seen.state), lambda seen, volume: ()),
     Check(

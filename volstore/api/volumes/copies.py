@@ -19,7 +19,7 @@ from volstore.api.common.schemas import NAME
 from volstore.api.common.views import View
 from volstore.common.text import without_node_ids
 from volstore.core.lifecycle.disks.lives import in_remade_namespace, volume_on
-from volstore.core.replicas import access, checks, cures, replacing
+from volstore.core.replicas import access, checks, cures, replacing, tunnel
 from volstore.core.replicas.commands import ReplaceCopy, UseCopy
 from volstore.core.replicas.condition import CATCHING_UP, CURRENT, Condition, conditions
 from volstore.core.replicas.problems import is_being_made
@@ -120,7 +120,7 @@ def copies_of(state: State, volume: Volume) -> list[CopyView]:
 
 def _copy_view(state: State, row: ReplicatedDisk, own: Condition, other: Condition) -> CopyView:
     return CopyView(
-        address=own.copy.address,
+        address=tunnel.host_address(state, own.copy),
         cause=own.cause,
         cure=cures.cure_of(state, row, own, other),
         current_until=lag.since if (lag := state.replicas.lags.get(own.copy.id)) else 0,

@@ -229,8 +229,9 @@ def _show_volumes(volumes: list[dict[str, Any]]) -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print the findings as JSON.")
 def doctor(socket_path: Path, as_json: bool) -> None:
     """Check this host, and say what to do about each finding: the kernel, the node agent and its plugins, mount
-    propagation, the rights of sockets, the volume plugin, local volumes that hide the registry's, podman's settings,
-    and fstab. It needs root, and changes nothing. Exit code 1 if there is a problem; warnings don't count.
+    propagation, the tunnel of replicated volumes, the rights of sockets, the volume plugin, local volumes that hide the
+    registry's, podman's settings, and fstab. It needs root, and changes nothing. Exit code 1 if there is a problem;
+    warnings don't count.
     """
     from volstore.node.doctor import PROBLEM, examine
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from volstore.core.attachments.rows import Host
 from volstore.core.lifecycle.disks import lives
-from volstore.core.replicas import doubt
+from volstore.core.replicas import doubt, tunnel
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.rules import Refusal
 from volstore.core.state import State
@@ -60,6 +60,8 @@ def port_hint(state: State, row: ReplicatedDisk) -> str:
             return ""
     if _are_apart_on_purpose(state, row):
         return " (volstore operator health says why)"
+    if tunnel.is_encrypted(row.pair) and state.has(levels.TUNNEL):
+        return f" (the copies aren't connected: volstore node doctor on {_hosts(state, row)} tries the tunnel)"
     return f" (the copies aren't connected: check that {_hosts(state, row)} reach each other on TCP port {row.port})"
 
 

@@ -109,7 +109,7 @@ def about_failed_resyncs(state: State, row: ReplicatedDisk, target: Copy, renew:
     failed = f"the copy on {here} has failed to catch up{' several times' if sent.failed_resyncs > 1 else ''}, because"
     if sent.disk_failed:
         return f"{failed} the disk of {there} gave errors. That host reads its whole copy before it tries again"
-    link = f"the link between {source.address} and {target.address}"
+    link = f"the link between {host_name(state, source.node_id)} and {host_name(state, target.node_id)}"
     if received.disk_failed:
         why = f"the disk of {here} gave errors or was full. Check that disk; if it has a bad sector, run {renew}"
     elif sent.stalled:

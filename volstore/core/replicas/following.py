@@ -15,11 +15,12 @@ from volstore.core.events import Event, NodeChanged, Restored, VolumeChanged
 from volstore.core.lifecycle.disks import lives
 from volstore.core.nodes.declared import declared_on
 from volstore.core.nodes.rows import reported
-from volstore.core.replicas import access, demand, disks, doubt, epochs, replacing, room
+from volstore.core.replicas import access, demand, disks, doubt, epochs, replacing, room, tunnel, tunnel_moves
 from volstore.core.replicas.rows import ReplicatedDisk, Retired
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.protocol.replicas import BEHIND, CURRENT, Copy
+from volstore.protocol.tunnel import is_inside
 
 
 def follow(state: State, events: Iterable[Event]) -> None:
@@ -58,10 +59,18 @@ def follow_upgrade(state: State) -> None:
 
 def _follow_addresses(state: State) -> None:
     """Give each copy the address that its host declares now. Both hosts then disconnect and connect again, which is a
-    broken link to the protocol, and so needs no new epoch. A host whose plugin hasn't started declares no address."""
+    broken link to the protocol, and so needs no new epoch. A host whose plugin hasn't started declares no address.
+
+    Addresses inside the tunnel never change. If a new copy has joined the pair, only one copy may be inside so far.
+    """
     declared = cache(lambda node_id, plugin_id: declared_on(state, node_id, plugin_id, "").replicates_on)
     for row in list(state.replicas):
         first, second = row.pair.copies
+        if tunnel.is_encrypted(row.pair) and state.has(levels.TUNNEL):
+            if not (is_inside(first.address) and is_inside(second.address)):
+                state.replicas.put(replace(row, pair=tunnel_moves.inside(row.pair)))
+                disks.wake(state, row.pair.copies)
+            continue
         one = declared(first.node_id, row.plugin_id) or first.address
         two = declared(second.node_id, row.plugin_id) or second.address
         if (one != first.address or two != second.address) and not _needs_its_link(state, row):

@@ -13,13 +13,14 @@ from volstore.core.lifecycle.disks.sizes import exactly
 from volstore.core.lifecycle.queue.placement import topology_of
 from volstore.core.nodes.declared import declared_on
 from volstore.core.nodes.rows import reported
-from volstore.core.replicas import access, room
+from volstore.core.replicas import access, room, tunnel
 from volstore.core.replicas.rows import HOSTS, POOL_KEY
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.usage.storage_board import FULL
 from volstore.core.volumes.rows import Topology, Volume
+from volstore.protocol.tunnel import copy_address
 
 LONGEST_TEXT = 256
 """How many characters a copy's ID, pool or address may have."""
@@ -151,7 +152,10 @@ def choose(
         node_ids = [place.node_id for place in chosen]
         if node_ids[: len(given)] != list(given):
             break
-        if not (why := mismatch(state, need.plugin_id, peer or node_ids[0], node_ids[-1])):
+        ends = peer or node_ids[0], node_ids[-1]
+        if not (why := mismatch(state, need.plugin_id, *ends) or tunnel.why_unproven(state, *ends)):
+            if state.has(levels.TUNNEL):
+                return [place._replace(address=copy_address(place.node_id)) for place in chosen]
             return list(chosen)
         reasons.insert(0, why)
     if state.has(levels.PLACES_OF_COPIES):  # After a boot, a node lists its plugin only once the plugin has answered.

@@ -105,6 +105,19 @@ class Lag(Frozen, frozen=True):
     since: int
 
 
+class TunnelMove(Frozen, frozen=True):
+    """The disk whose working link was last broken for the move into the tunnel, and the date of that move in
+    nanoseconds since 1970 (tunnel_moves.py)."""
+
+    plugin_id: str
+    external_id: str
+    date: int
+
+    @property
+    def disk(self) -> tuple[str, str]:
+        return self.plugin_id, self.external_id
+
+
 class Retired(Frozen, frozen=True):
     """A copy that was replaced, or whose disk was deleted. The row stays until the host has erased the copy, or until
     its node is removed. The host may still run the copy, so no new disk gets its `port`."""

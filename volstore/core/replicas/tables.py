@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from volstore.core.replicas.check_rows import Check, DiskChecks
-from volstore.core.replicas.rows import HostCopies, Lag, Leaving, Pool, ReplicatedDisk, Retired, SeenCopy
+from volstore.core.replicas.rows import HostCopies, Lag, Leaving, Pool, ReplicatedDisk, Retired, SeenCopy, TunnelMove
 from volstore.core.store.tables import Stored, Table
 from volstore.core.volumes.rows import Volume
 from volstore.protocol.replicas import Copy
@@ -15,7 +15,7 @@ class Replicas(Table[tuple[str, str], ReplicatedDisk]):
     """The disks by plugin and external ID, with the hosts' `reports` by node, the `leaving` and the `retired` copies
     by their ID, and the `pools` by plugin and node."""
 
-    __slots__ = ("_by_node", "checks", "lags", "leaving", "pools", "reports", "retired")
+    __slots__ = ("_by_node", "checks", "lags", "last_move", "leaving", "pools", "reports", "retired")
 
     def __init__(self) -> None:
         super().__init__("replicas", ReplicatedDisk, lambda row: row.key)
@@ -25,6 +25,7 @@ class Replicas(Table[tuple[str, str], ReplicatedDisk]):
         self.leaving: Table[str, Leaving] = Table("leaving_copies", Leaving, lambda row: row.copy_id)
         self.lags: Table[str, Lag] = Table("copy_lags", Lag, lambda row: row.copy_id)
         self.checks: Table[tuple[str, str], DiskChecks] = Table("copy_checks", DiskChecks, lambda row: row.key)
+        self.last_move: Table[str, TunnelMove] = Table("last_tunnel_move", TunnelMove, lambda row: "")
         self._by_node: dict[str, set[tuple[str, str]]] = {}
 
     @property
@@ -32,7 +33,16 @@ class Replicas(Table[tuple[str, str], ReplicatedDisk]):
         return bool(self.rows or self.retired.rows or self.reports.rows or self.pools.rows)
 
     def stored(self) -> Iterator[Stored]:
-        for table in (self, self.reports, self.retired, self.pools, self.leaving, self.lags, self.checks):
+        for table in (
+            self,
+            self.reports,
+            self.retired,
+            self.pools,
+            self.leaving,
+            self.lags,
+            self.checks,
+            self.last_move,
+        ):
             yield Stored(table, table.load, bool(table))
 
     def of(self, volume: Volume) -> ReplicatedDisk | None:

@@ -351,7 +351,7 @@ class Rounds:
         has_lost_disk = seen.disk == drbd.DISKLESS and note.minor in self._host.kernel.devices()
         seen = self._with_memory(replica, note, seen, disk_has_failed=has_lost_disk and not self._gave_up_disk)
         if not (seen.primary and orders.wanted):
-            self.change_note(state=CLOSED, why=steps.why_closed(orders, seen, replica.port))
+            self.change_note(state=CLOSED, why=steps.why_closed(orders, seen))
         if not seen.primary:
             self.backing.forget_format()  # The other host may begin to format the disk anew.
         awaits_handler = self._awaits_handler(seen)

@@ -233,16 +233,16 @@ def _has_parted(seen: Seen) -> bool:
     return seen.peer_disk in (drbd.OUTDATED, drbd.INCONSISTENT) or (seen.primary and not seen.frozen)
 
 
-def why_closed(orders: Orders, seen: Seen, port: int) -> str:
+def why_closed(orders: Orders, seen: Seen) -> str:
     """Say why a copy that isn't a wanted primary can't be mounted."""
-    own, other = orders.pair.sides(orders.node_id)
+    _, other = orders.pair.sides(orders.node_id)
     if seen.disk == DISKLESS and not seen.primary:
         return "its copy on this host hasn't started, or its disk has failed"
     if seen.catches_up:
         return "its copy on this host is catching up"
     if not _may_promote(orders, seen):
         why = f"its copy on this host {'is new' if orders.pair.blank else 'may lack writes'}"
-        check = f": check that the other host runs, and that {own.address} reaches {other.address} on TCP port {port}"
+        check = ": check that the other host runs, and try the way to that host with `volstore node doctor`"
         return f"{why}, and waits for the other copy{'' if seen.connected else check}"
     if orders.pair.owner == other.id:
         return "the other host hasn't let go of it"

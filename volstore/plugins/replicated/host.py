@@ -1,4 +1,4 @@
-"""Checks that this host can run DRBD: the module, the programs, the address and the ports."""
+"""Checks that this host can run DRBD: the module, the programs, the tunnel, the address and the ports."""
 
 from __future__ import annotations
 
@@ -6,22 +6,23 @@ import errno
 import os
 import re
 import socket
-from ipaddress import ip_address, ip_network
+from ipaddress import ip_address
 from pathlib import Path
 
 from volstore.cli_common.output import Failed, complain
 from volstore.csi.serving import Refusal
+from volstore.linux import routes, wireguard
 from volstore.plugins.lvm import programs
 from volstore.protocol.replicas import PORTS
 
 _VERSION = Path("/proc/drbd")
 _PANIC_ON_WARN = Path("/proc/sys/kernel/panic_on_warn")
 _UNITS = Path("/etc/systemd/system")
-_PRIVATE = tuple(map(ip_network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")))
 _WHO_HAS_IT = (
     "Debian's standard kernel has the module. On Ubuntu, install linux-image-generic and boot that kernel, whose "
     "updates bring the module too"
 )
+_IP_FREEBIND = 15
 _FIRST_PORTS = PORTS[:100]
 """The servers give these ports out first, so they must be free. Few clusters reach popular ports such as 8080."""
 
@@ -82,53 +83,48 @@ def check_no_other_manager() -> None:
         )
 
 
-def is_public(address: str) -> bool:
-    return not any(ip_address(address) in network for network in _PRIVATE)
+async def check_tunnel() -> None:
+    """Refuse a host that can't encrypt the copies' traffic. Raises Failed."""
+    if why := wireguard.why_unfit():
+        raise Failed(f"Error: the copies' traffic needs a tunnel, but {why}")
+    try:
+        await programs.run("modprobe", "wireguard")
+    except Refusal as refusal:
+        raise Failed(f"Error: the kernel's module wireguard can't be loaded ({refusal.text}). {_WHO_HAS_IT}") from None
 
 
-def check_address(text: str, *, may_be_public: bool) -> None:
+def check_address(text: str) -> None:
     address = ip_address(text)
     if address.is_loopback or address.is_unspecified or address.is_multicast or address.is_link_local:
         raise Failed(f"Error: other hosts can't replicate to {address}: give another address with --replicate-on")
-    if not may_be_public and is_public(text):
-        raise Failed(
-            f"Error: {address} is a public address, and DRBD sends the volumes' data unencrypted: give an address of a "
-            "private network or of WireGuard with --replicate-on, or insist with --allow-public-address"
-        )
+    if not routes.has_address(text):
+        raise Failed(f"Error: this host doesn't have {address}: give one of its own addresses with --replicate-on")
 
 
-def has_address(address: str) -> bool:
-    try:
-        _is_taken(address, 0)
-    except Failed:
-        return False
-    return True
-
-
-def check_ports(address: str) -> None:
-    """Refuse an address that isn't this host's, or on which other programs have DRBD's ports."""
-    taken = [port for port in PORTS if not Path(f"/dev/drbd{port}").exists() and _is_taken(address, port)]
+def check_ports() -> None:
+    """Refuse a host on which other programs would have DRBD's ports inside the tunnel."""
+    taken = [port for port in PORTS if _is_taken(port)]
     if not taken:
         return
     text = (
-        f"replicated volumes take one TCP port each, from {PORTS[0]} to {PORTS[-1]}, and another program uses port "
-        f"{taken[0]} on {address} (see `ss -tlnp`)"
+        f"replicated volumes take one TCP port each, from {PORTS[0]} to {PORTS[-1]}, and another program listens on "
+        f"port {taken[0]} of all IPv6 addresses (see `ss -tlnp`)"
     )
     if taken[0] in _FIRST_PORTS:
         raise Failed(f"Error: {text}: move that program to another port")
     complain(f"Warning: {text}: a volume that gets this port can't connect its copies")
 
 
-def _is_taken(address: str, port: int) -> bool:
-    try:
-        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as trial:
-            trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            trial.bind((address, port))
-    except OSError as error:
-        if error.errno != errno.EADDRINUSE:
-            raise Failed(
-                f"Error: this host can't listen on {address} ({error.strerror}): give one of its own addresses with "
-                "--replicate-on"
-            ) from None
-        return True
+def _is_taken(port: int) -> bool:
+    """The tunnel may not exist yet. So this tries an address that no host has, which only a listener on all addresses
+    can block."""
+    with socket.socket(socket.AF_INET6) as trial:
+        trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        trial.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)
+        try:
+            trial.bind(("2001:db8::", port))
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+            return True
     return False

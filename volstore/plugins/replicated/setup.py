@@ -17,6 +17,7 @@ from volstore.cli_common.output import Failed, complain, echo
 from volstore.common.units import parse_size
 from volstore.csi.serving import Refusal
 from volstore.formats.toml import toml
+from volstore.linux import wireguard
 from volstore.linux.filesystem.lock_files import locked
 from volstore.linux.mounts import mountinfo
 from volstore.plugins.lvm import declaration, programs
@@ -42,7 +43,8 @@ from volstore.plugins.replicated.controller import EXTENT
 from volstore.plugins.replicated.paths import locks_in, socket_in
 from volstore.plugins.replicated.pool import GROUP_LOCK
 from volstore.plugins.replicated.settings import Settings, load
-from volstore.plugins.replicated.tunnel import stop_agent_before_tunnel
+from volstore.plugins.replicated.vpn import stop_agent_before_vpn
+from volstore.protocol import tunnel
 from volstore.protocol.join_token import JoinToken
 from volstore.protocol.replica_notes import RESET_RECORD
 from volstore.setup.machine import Machine, Step, write
@@ -51,7 +53,6 @@ from volstore.setup.storage import address_towards_servers
 
 _HEADING = "This host's storage for replicated volumes. Change it with `volstore setup node --replicated`."
 _SETTINGS = "replicated.toml"
-_AUTO = "auto"
 _REPLACE = "`volstore volume copy replace`"
 
 T = TypeVar("T")
@@ -62,7 +63,6 @@ def from_options(
     replicated: str | None,
     replicate_on: str | None,
     *,
-    allow_public_address: bool,
     group_names: Sequence[str] | None,
     token: JoinToken | None,
     reset_on_failure: bool = False,
@@ -71,42 +71,24 @@ def from_options(
     if replicated is None and (replicate_on is not None or reset_on_failure) and (machine.etc / _SETTINGS).exists():
         replicated = load(machine.etc / _SETTINGS).option() or None
     if replicated is None:
-        if replicate_on is not None or allow_public_address:
-            raise click.UsageError("--replicate-on and --allow-public-address need --replicated STORAGE")
+        if replicate_on is not None:
+            raise click.UsageError("--replicate-on needs --replicated STORAGE")
         if reset_on_failure:
             raise click.UsageError("--reset-on-failure needs --replicated STORAGE")
         return []
     if replicated in (group_names or ()):
         raise click.UsageError(f"--lvm and --replicated can't share the volume group {replicated}: give each its own")
-    if replicate_on == _AUTO:
-        replicate_on = _in_place_of_lost_address(machine, token)
     try:
         address = "" if replicate_on is None else str(ip_address(replicate_on.strip("[]")))
     except ValueError:
         raise click.UsageError(f"--replicate-on: {replicate_on!r} is no IP address, such as 10.0.0.11") from None
-    return [
-        ReplicatedStorage(
-            machine, replicated, address, token, may_be_public=allow_public_address, resets=reset_on_failure
-        )
-    ]
-
-
-def _in_place_of_lost_address(machine: Machine, token: JoinToken | None) -> str | None:
-    """Return None if the host still has its address, because health's cure may be typed on the wrong host. Setup never
-    changes the address unasked, because the lost address may be that of a tunnel."""
-    if not (machine.etc / _SETTINGS).exists() or host.has_address(lost := load(machine.etc / _SETTINGS).address):
-        return None
-    complain(
-        f"Warning: this host no longer has the address {lost}. If that was a tunnel's address, the copies' traffic "
-        f"won't be encrypted: start the tunnel, and run `volstore setup node --replicate-on {lost}`"
-    )
-    return address_towards_servers(machine, token)
+    return [ReplicatedStorage(machine, replicated, address, token, resets=reset_on_failure)]
 
 
 def adjust_host(machine: Machine) -> None:
     if machine.directory is None and (machine.etc / _SETTINGS).exists():
         lvm_filter.add()
-        stop_agent_before_tunnel(machine, load(machine.etc / _SETTINGS).address)
+        stop_agent_before_vpn(machine, load(machine.etc / _SETTINGS).address)
 
 
 def left_behind(machine: Machine) -> list[Path]:
@@ -120,7 +102,8 @@ def stopping_steps(machine: Machine) -> list[Step]:
     settings = load(machine.etc / _SETTINGS)
     words = f"stop the devices of replicated volumes, whose data stays in {settings.name}"
     stop = Step(words, lambda: _run(stopping.stop(settings, machine.run)))
-    return [stop, *(lvm_filter.removing_steps() if machine.directory is None else ())]
+    remove = Step(f"remove the tunnel {tunnel.INTERFACE}", lambda: _run(wireguard.remove(tunnel.INTERFACE)))
+    return [stop, remove, *(lvm_filter.removing_steps() if machine.directory is None else ())]
 
 
 def holds_volumes(directory: Path) -> bool:
@@ -153,18 +136,9 @@ class ReplicatedStorage:
     gets_class = True
     has_only_grown = False
 
-    def __init__(
-        self,
-        machine: Machine,
-        storage: str,
-        address: str,
-        token: JoinToken | None,
-        *,
-        may_be_public: bool,
-        resets: bool,
-    ) -> None:
+    def __init__(self, machine: Machine, storage: str, address: str, token: JoinToken | None, *, resets: bool) -> None:
         self._resets = resets
-        self._machine, self._address, self._token, self._may_be_public = machine, address, token, may_be_public
+        self._machine, self._address, self._token = machine, address, token
         self._size = _size_in(storage)
         self._group = pool_file.GROUP if self._size else checked_name(storage)
         if storage == pool_file.GROUP:
@@ -189,10 +163,11 @@ class ReplicatedStorage:
             present.address if present else address_towards_servers(self._machine, self._token)
         )
         if present is None or present.address != self._address:
-            host.check_address(self._address, may_be_public=self._may_be_public)
-        host.check_ports(self._address)
+            host.check_address(self._address)
         host.check_no_other_manager()
         _run(host.check_drbd())
+        _run(host.check_tunnel())
+        host.check_ports()
         host.warn_of_kernel()
         _run(self._check_storage())
         if present is not None and present.group != self._group:

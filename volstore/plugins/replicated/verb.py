@@ -19,7 +19,6 @@ from volstore.protocol.plugin_properties import attribute_prefix
 
 
 def _again(former: FormerPlugin) -> list[str]:
-    from volstore.plugins.replicated.host import is_public
     from volstore.protocol.replicas import RESETS
 
     if former.provider != NAME:
@@ -27,10 +26,9 @@ def _again(former: FormerPlugin) -> list[str]:
     options = ["--replicated", former.storage]
     with suppress(ValueError):  # The node has reported no address.
         address = str(ip_address(former.attributes.get(f"{attribute_prefix(former.id)}replicates_on", "")))
-        # A fresh host may have another address, so only an address that was chosen, such as a tunnel's, is repeated.
+        # A fresh host may have another address, so only an address that was chosen is repeated.
         if not any(_are_neighbours(address, server) for server in former.servers):
             options += ["--replicate-on", address]
-        options += ["--allow-public-address"] if is_public(address) else []
     return options + (["--reset-on-failure"] if former.attributes.get(RESETS) == "true" else [])
 
 
@@ -54,13 +52,8 @@ SETUP = SetupOptions(
         click.Option(
             ["--replicate-on"],
             metavar="ADDRESS",
-            help="This host's IP address for replication. Give it alone to change the address; auto replaces an "
-            "address that the host has lost by the default. [the address from which it reaches the servers]",
-        ),
-        click.Option(
-            ["--allow-public-address"],
-            is_flag=True,
-            help="Replicate on a public address, although that traffic isn't encrypted.",
+            help="The IP address to which the other hosts send the copies' encrypted traffic. Give it alone to change "
+            "the address. [the address from which this host reaches the servers]",
         ),
         click.Option(
             ["--reset-on-failure"],

@@ -42,6 +42,7 @@ from volstore.http.server.registry import Heard, Registry
 from volstore.server.leader.fencing import FencePlanner
 from volstore.server.leader.heartbeats import TICK, Heartbeats
 from volstore.server.leader.incident_log import log_incidents
+from volstore.server.leader.tunnel_moves import move_regularly
 from volstore.server.leader.witness import Predecessor
 
 # The sweep removes nodes that have been down for too long, and claims that nobody will release. The leader proposes
@@ -298,6 +299,7 @@ class Leading:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._sweep_regularly())
                 tasks.create_task(self._fence_regularly())
+                tasks.create_task(move_regularly(self._registry))
                 await self._watch_heartbeats(tasks)
         except Exception as error:
             self._failed(error)

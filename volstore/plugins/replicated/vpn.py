@@ -1,6 +1,6 @@
-"""Orders the node agent after the tunnel that carries the copies' traffic.
+"""Orders the node agent after the owner's VPN, if this host reaches the other copies through such a network.
 
-At a shutdown the volumes must leave before the tunnel stops, or the host takes their only current copies with it.
+At a shutdown the volumes must leave before the VPN stops, or the host takes their only current copies with it.
 """
 
 from __future__ import annotations
@@ -19,27 +19,27 @@ from volstore.setup.services import UNITS, Systemd, output_of, write_drop_in
 _AGENT = "volstore-node.service"
 
 
-def stop_agent_before_tunnel(machine: Machine, address: str) -> None:
-    """Do nothing if the address is no tunnel's. Raises Failed and OSError."""
+def stop_agent_before_vpn(machine: Machine, address: str) -> None:
+    """Do nothing if the address is no VPN's. Raises Failed and OSError."""
     try:
         device, kind = _device_of(address)
     except FileNotFoundError:
-        complain(f"Warning: without the program ip (iproute2), setup can't tell whether {address} is a tunnel's")
+        complain(f"Warning: without the program ip (iproute2), setup can't tell whether {address} is a VPN's")
         return
     if kind not in ("wireguard", "tun"):
         return
-    Systemd(machine).install()  # The node agent's own unit names the usual tunnels.
+    Systemd(machine).install()  # The node agent's own unit names the usual VPNs.
     unit = _unit_of(device, kind)
     if unit in _after({_AGENT}):
         return
     if unit and not _comes_after_agent(unit):
-        text = f"# The tunnel of the copies must stop after the node agent.\n[Unit]\nAfter={unit}\n"
+        text = f"# The VPN below the copies must stop after the node agent.\n[Unit]\nAfter={unit}\n"
         write_drop_in(UNITS / f"{_AGENT}.d/tunnel.conf", text)
         return
-    why = f"{unit} starts after it" if unit else "no unit of that tunnel was found"
+    why = f"{unit} starts after it" if unit else "no unit of that VPN was found"
     complain(
-        f"Warning: at a shutdown, {_AGENT} must stop before the tunnel {device}, or this host takes the only current "
-        f"copies with it. Setup can't arrange that, because {why}. Run the tunnel in a unit that starts early, and "
+        f"Warning: at a shutdown, {_AGENT} must stop before the VPN {device}, or this host takes the only current "
+        f"copies with it. Setup can't arrange that, because {why}. Run the VPN in a unit that starts early, and "
         "repeat this command"
     )
 
@@ -53,7 +53,7 @@ def _device_of(address: str) -> tuple[str, str]:
 
 
 def _unit_of(device: str, kind: str) -> str:
-    """WireGuard has no process, and only wg-quick takes it down before the network. Other tunnels end with the program
+    """WireGuard has no process, and only wg-quick takes it down before the network. Other VPNs end with the program
     that has their device open."""
     if kind == "wireguard":
         return f"wg-quick@{device}.service"

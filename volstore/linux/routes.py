@@ -1,0 +1,32 @@
+"""Asks the kernel which of this host's addresses it has and would use. Nothing is sent."""
+
+from __future__ import annotations
+
+import errno
+import socket
+from collections.abc import Iterable
+from contextlib import suppress
+
+from volstore.common.text import host_and_port
+
+
+def has_address(address: str) -> bool:
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as unused:
+            unused.bind((address, 0))
+    except OSError as error:
+        if error.errno not in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT):
+            raise
+        return False
+    return True
+
+
+def source_towards(servers: Iterable[str]) -> str:
+    """Return the address from which this host would reach one of the servers (HOST:PORT), or "" if it has no route."""
+    for server in servers:
+        with suppress(OSError):  # If this server can't be reached, there may be a route to the next.
+            family, kind, _, _, address = socket.getaddrinfo(*host_and_port(server), type=socket.SOCK_DGRAM)[0]
+            with socket.socket(family, kind) as unused:
+                unused.connect(address)
+                return str(unused.getsockname()[0])
+    return ""
