@@ -255,6 +255,7 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
     OfCluster("acl-keys", WORLD),
     OfCluster("acl-one-time", WORLD),
     OfCluster("ancestors", WORLD),
+    OfCluster("boots", WORLD),
     OfCluster("conditions", WORLD),
     OfCluster("deleted_disks", WORLD),
     OfCluster("deleted_snaps", WORLD),

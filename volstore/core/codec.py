@@ -38,6 +38,7 @@ import volstore.core.lifecycle.actions.first_use
 import volstore.core.lifecycle.commands
 import volstore.core.lifecycle.queue.jobs
 import volstore.core.namespaces.commands
+import volstore.core.nodes.boots
 import volstore.core.nodes.commands
 import volstore.core.nodes.plugin_commands
 import volstore.core.nodes.removal

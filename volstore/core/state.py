@@ -30,6 +30,7 @@ from volstore.core.host_volumes.tables import HostVolumes
 from volstore.core.kept.rows import Deletions, HeldName, KeptVolumes
 from volstore.core.lifecycle.tables import Lifecycle
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE, FullNamespace, Namespace
+from volstore.core.nodes.boot_rows import NodeBoots
 from volstore.core.nodes.rows import (
     ControlledPlugin,
     DatedPlugin,
@@ -139,6 +140,7 @@ class State:
         self.volume_backups = VolumeBackups(self.tombstones, self.note)
         self.replicas = Replicas()
         self.notifications = Notifications()
+        self.boots: Table[str, NodeBoots] = Table("boots", NodeBoots, lambda row: row.node_id)
         self.namespace_rows.put(Namespace(name=DEFAULT_NAMESPACE, create_index=1, modify_index=1))
 
     def _stored(self) -> Iterator[Stored]:
@@ -177,6 +179,7 @@ class State:
         yield from self.volume_backups.stored()
         yield from self.replicas.stored()
         yield from self.notifications.stored()
+        yield Stored(self.boots, self.boots.load, bool(self.boots))
 
     def _tables(self) -> list[Framed]:
         """The tables that are part of snapshots and digests now."""

@@ -21,6 +21,7 @@ from volstore.api.group_locks import ticket_views
 from volstore.api.lifecycle import work as lifecycle
 from volstore.api.lifecycle.operations import OperationView, named_view
 from volstore.api.lifecycle.work import some_node
+from volstore.api.nodes.boots import must_name_boot
 from volstore.api.standbys import service_work
 from volstore.api.volumes.watch import work_of
 from volstore.core.acl.callers import Rights
@@ -390,6 +391,7 @@ _REPORT, _OUTCOME, _FENCE = http.Body(reports.HostReport), http.Body(reports.Out
 
 
 def _work(call: http.Call) -> http.Query:
+    must_name_boot(call, call.path_id(_MISSING))
     now = asyncio.get_running_loop().time
     log_now, is_poll = call.service.registry.log_now, call.query.index > 0
     return ReadWork(call.path_id(_MISSING), now(), now, log_now, call.audited, is_poll)

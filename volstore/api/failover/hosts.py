@@ -9,6 +9,7 @@ from __future__ import annotations
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import View
 from volstore.api.failover.endpoints import FenceView, fence_view, some_node
+from volstore.api.nodes.boots import must_name_boot
 from volstore.api.nodes.endpoints import READS_NODES
 from volstore.core.attachments.fences import LONGEST_REASON
 from volstore.core.failover.fencing import LONGEST_ERROR
@@ -69,6 +70,7 @@ async def _withdraw(call: http.Call) -> http.Reply:
 
 
 async def _report_agent(call: http.Call) -> http.Reply:
+    must_name_boot(call, call.path_id(_MISSING))
     body = _AGENT_STATE.of(call.body)
     command = ReportAgent(call.path_id(_MISSING), body.state[:64], body.problem[:LONGEST_ERROR])
     return (await http.commit(call, command)).reply()

@@ -24,6 +24,7 @@ from volstore.core.claims import problems as writers
 from volstore.core.failover.problems import of_failover
 from volstore.core.group_locks.problems import of_group_locks
 from volstore.core.lifecycle import problems as operations
+from volstore.core.nodes.clones import of_clones
 from volstore.core.nodes.crashes import of_crashed_hosts
 from volstore.core.nodes.own_disk import of_own_disks
 from volstore.core.problem import KINDS, Problem
@@ -98,6 +99,7 @@ def _key(volume: Volume) -> Key:
 
 CHECKS = [
     Check(lambda seen: servers.judge(seen.asked, seen.reports).problems if seen.asked else ()),
+    Check(lambda seen: of_clones(seen.state, seen.now), _of_no_volume),
     Check(lambda seen: writers.of_disks(seen.state), lambda seen, volume: writers.of_volume(seen.state, volume)),
     Check(
         lambda seen: sick_hosts.of_hosts(seen.state, seen.storages),

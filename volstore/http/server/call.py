@@ -93,6 +93,8 @@ class Call(msgspec.Struct, frozen=True, gc=False):
     """The endpoint collects warnings for the answer here."""
     idempotency: Idempotency | None = None
     """This is the Idempotency-Key of a write."""
+    boot: str = ""
+    """This is the header in which a node agent names its node and its boot, or "" for other callers."""
 
     def barrier(self) -> Awaitable[Contact]:
         """Wait until this server's state has every write that was acknowledged so far. Raises NoLeader."""

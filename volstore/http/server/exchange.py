@@ -37,6 +37,7 @@ from volstore.http.server.router import Route, Router
 from volstore.http.wire import request as parts
 from volstore.http.wire.answers import encode, indent, respond
 from volstore.http.wire.connection import Connection
+from volstore.protocol.boots import BOOT_HEADER
 
 _log = structlog.get_logger("volstore.http")
 
@@ -194,7 +195,8 @@ class Exchange:
             self._audited.begins(endpoint.name, caller, ids, query, always=is_noted(endpoint, self._request.method))
         has_origin = endpoint.takes_secrets or not isinstance(endpoint, (Read, Write))
         origin = parts.origin_of(self._request, self._path, self._raw_query) if has_origin else NO_ORIGIN
-        return Call(self._service, query, ids, b"", origin, caller, audited=self._audited)
+        boot = self._request.headers.get(BOOT_HEADER, "")
+        return Call(self._service, query, ids, b"", origin, caller, audited=self._audited, boot=boot)
 
     async def _with_body(self, call: Call, endpoint: Endpoint, ignored: Ignored, limit: int) -> Call:
         """Receive the body, and parse a large one in slices. `limit` is 0 if the endpoint takes no body."""

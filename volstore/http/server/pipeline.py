@@ -14,6 +14,7 @@ from functools import partial
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError, NoLeader
 from volstore.http.auth.authorize import admit, authorize
+from volstore.http.auth.boots import check_boot
 from volstore.http.auth.caller import Denied
 from volstore.http.auth.rights import prepare_rights, rights_to_prepare
 from volstore.http.json.parameters import WAIT_JITTER
@@ -49,6 +50,8 @@ class Pipeline:
         return self._here(call, partial(admit, call, endpoint), patient=isinstance(endpoint, (Read, Write)))
 
     def run(self, endpoint: Endpoint, call: Call) -> Awaitable[Reply]:
+        if call.boot:
+            check_boot(call.service.registry.state, call.boot)
         if isinstance(endpoint, Write):
             return endpoint.reply(call)
         if isinstance(endpoint, Read):
@@ -90,6 +93,8 @@ class Pipeline:
         if endpoint.reveals:
             await call.audited.attempted()
         state = call.service.registry.state
+        if call.boot:  # The first check came before the barrier and the wait. Work must go only to the admitted boot.
+            check_boot(state, call.boot)
         headers = freshness(state.index or 1, contact)
         if unknown and index > state.index:
             headers[UNKNOWN_INDEX] = str(index)
