@@ -32,6 +32,8 @@ STORE_TEXT = {
     "PauseFailover": "There is one reason, cut to LONGEST_REASON.",
     "RecallPair": "It replaces the pair of a replicated disk, whose texts are limited.",
     "RememberAnswer": "Its text is cut to LONGEST_TEXT, and a caller has only its share of the remembered keys.",
+    "IntroduceBoot": "A node has one row, with at most MOST_OTHERS boots of short texts.",
+    "NoteRefusedBoot": "It writes the same row as IntroduceBoot.",
     "ReportAgent": "A node has one problem, cut to LONGEST_ERROR.",
     "ReportAttachments": "It replaces the node's last report, with at most LONGEST_UNEXPECTED unexpected mounts.",
     "ReportCall": ONE_RESULT,

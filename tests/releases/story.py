@@ -169,6 +169,10 @@ async def tell(log, machine):
         import story_of_level_14
 
         await story_of_level_14.tell(do)
+    if "introduce-boot" in do.kinds:
+        import story_of_clones
+
+        await story_of_clones.tell(do)
     if "take-claim" in do.kinds:
         for chapter in (access, claims, nodes, attachments, host_volumes):
             await chapter(do)

@@ -38,5 +38,6 @@ async def test_the_story_applies_every_command_of_backups_and_replicates_a_volum
     await importlib.import_module("story_of_recoveries").tell(do)
     assert own_facts(do.state, do.state.volume("default", "theirs"))["backup_thinning"] == "7 daily"
     await importlib.import_module("story_of_lost_hosts").tell(do)
+    await importlib.import_module("story_of_clones").tell(do)
     assert "remove-lost-node" in applied
     assert applied >= {tag for tag, kind in do.kinds.items() if kind.__module__ == commands.__name__} > set()

@@ -82,6 +82,7 @@ from volstore.node.registry import Registry
 from volstore.node.replicas.copies import Copies, surroundings
 from volstore.node.replicas.tunnel import Tunnel
 from volstore.node.settings import NodeSettings
+from volstore.node.withdrawal import Withdrawal
 from volstore.protocol import replica_notes
 from volstore.protocol.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
 from volstore.protocol.plugin_properties import AGENT_PID
@@ -217,6 +218,7 @@ async def _parts(node: _Node) -> list[Part]:
     engines = None
     if node.engine_socket is not None:
         engines = VolumePlugin(node.engine_socket, registry, names, holds, refused, used_names)
+    of_copies = surroundings(registry, reconciler, settings.state_dir, settings.socket)
     status = partial(_status, node, registration, reconciler, host_volumes, engines, tunnel)
 
     # The parts get the node's work in this order. `fencing` is first, so that no other part delays a fence.
@@ -225,7 +227,7 @@ async def _parts(node: _Node) -> list[Part]:
     parts: list[Part] = [
         fencing,
         tunnel,
-        Copies(surroundings(registry, reconciler, settings.state_dir, settings.socket), registration.heartbeats.hurry),
+        Copies(of_copies, registration.heartbeats.hurry),
         group_locks,
         operations,
         host_volumes,
@@ -262,7 +264,8 @@ async def _parts(node: _Node) -> list[Part]:
         # Find the plugins before the first registration, in which they would otherwise seem to be gone.
         discovery.look()
         parts.append(discovery)
-    return [*parts, WorkFeed(registry, parts, reconciler.poll_pause)]
+    feed = WorkFeed(registry, parts, reconciler.poll_pause)
+    return [*parts, Withdrawal(feed, registry, reconciler, of_copies)]
 
 
 async def _serve(node: _Node, parts: list[Part]) -> None:

@@ -57,6 +57,9 @@ class Goodbye:
     async def say(self) -> None:
         """Tell the servers that the node agent stops, or that the host shuts down. All other tasks must have ended
         first, because a later registration would cancel this report."""
+        if self._registry.admission.refusal:
+            await self._registry.remind(is_running=False)
+            return
         state = "shut-down" if await shuts_down() else "stopped"
         try:
             if self._registry.known.is_set():
@@ -121,7 +124,7 @@ async def keep_telling(
             await asyncio.sleep(_PAUSE)
             continue
         except Refused:
-            pass  # The servers have removed the node. A repeat would change nothing.
+            pass  # The servers have removed the node, or have refused this boot. A repeat would change nothing.
         return
 
 

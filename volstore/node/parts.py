@@ -56,14 +56,18 @@ class WorkFeed:
         self._pause = pause
         self._clock = clock
 
+    async def give(self, work: Work, answered_at: float) -> None:
+        """Give the work to the parts. Raises RegistryUnavailable."""
+        for taker in self._takers:
+            await taker.take_work(work, answered_at)
+
     async def run(self) -> None:
         index, retry = 0, Retry(REGISTRY_RETRY)
         while True:
             sent_at = self._clock()
             try:
                 work = await self._source.poll(index)
-                for taker in self._takers:
-                    await taker.take_work(work, sent_at + work.held_ns / 1e9)
+                await self.give(work, sent_at + work.held_ns / 1e9)
             except PollAgain:
                 continue
             except RegistryUnavailable as error:

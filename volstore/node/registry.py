@@ -2,18 +2,21 @@
 
 It uses `volstore.client`, which tries the next server when a server fails. All requests concern this node: its work,
 its reports and its claims. The node's secret serves as its token. Only the first registration needs a token that may
-write nodes.
+write nodes. Each request also names this boot, which the servers must have admitted as the node (admission.py).
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import socket
 import ssl
 from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 import msgspec
 import structlog
@@ -24,11 +27,15 @@ from volstore.client.errors import Unreachable
 from volstore.client.exchange import CONNECTING, Request, request_of
 from volstore.client.members import MEMBERS, Members
 from volstore.client.over_aiohttp import OverAiohttp
+from volstore.common.text import is_loopback
 from volstore.common.text_files import Unreadable, parse_token, read_text
 from volstore.linux.process.children import TookTooLong, ask_child
+from volstore.node.admission import Admission
+from volstore.node.host.host import read_boot_id
 from volstore.node.host.state_dir import Identity
 from volstore.node.work import PollAgain, RegistryUnavailable
-from volstore.protocol.refusals import OPERATION_RUNS
+from volstore.protocol.boots import Introduction, Reminder, Verdict, header_of
+from volstore.protocol.refusals import BOOT_UNCONFIRMED, OPERATION_RUNS
 from volstore.protocol.reports import Expansion, HostReport, Measure, Outcome
 from volstore.protocol.versions import too_old_servers
 from volstore.protocol.work import Work
@@ -71,6 +78,10 @@ class _ResolverInChild(AbstractResolver):
     """Looks up host names in a child process. aiohttp would use threads, but a process that forks must have only one
     thread."""
 
+    def __init__(self) -> None:
+        self.found: dict[str, str] = {}
+        """The first address of each name that was looked up."""
+
     async def resolve(self, host: str, port: int = 0, family: int = socket.AF_UNSPEC) -> list[ResolveResult]:
         def look_up() -> bytes:
             try:
@@ -87,6 +98,7 @@ class _ResolverInChild(AbstractResolver):
             raise socket.gaierror(socket.EAI_AGAIN, f"no name server has answered within {CONNECTING:g} s") from None
         if "error" in answer:
             raise socket.gaierror(*answer["error"])
+        self.found[host] = answer["addresses"][0][1]
         flags = socket.AI_NUMERICHOST | socket.AI_NUMERICSERV
         return [
             ResolveResult(hostname=host, host=address, port=port, family=kind, proto=0, flags=flags)
@@ -102,7 +114,8 @@ class _Transport(OverAiohttp):
     then go to the next server, without using up their own time limits."""
 
     def __init__(self, tls: ssl.SSLContext | None, is_impatient: Callable[[], bool]) -> None:
-        super().__init__(tls, resolver=_ResolverInChild())
+        self._names = _ResolverInChild()
+        super().__init__(tls, resolver=self._names)
         self._is_impatient = is_impatient
         self._waiting: dict[asyncio.Timeout, str] = {}
 
@@ -123,6 +136,20 @@ class _Transport(OverAiohttp):
         finally:
             del self._waiting[limit]
 
+    def own_address(self, servers: tuple[str, ...]) -> str:
+        """Return the address from which this host reaches the servers, or "" if it has none but a loopback address.
+        This sends nothing, and looks up no name."""
+        for host in sorted(urlsplit(server).hostname or "" for server in servers):
+            with contextlib.suppress(OSError):  # Another server may have a route, and a known address.
+                family, kind, _, _, place = socket.getaddrinfo(
+                    self._names.found.get(host, host), 1, type=socket.SOCK_DGRAM, flags=socket.AI_NUMERICHOST
+                )[0]
+                with socket.socket(family, kind) as unused:
+                    unused.connect(place)
+                    if not is_loopback(address := str(unused.getsockname()[0])):
+                        return address
+        return ""
+
 
 class Registry:
     """Sends the node's requests to the URLs in `servers`. It is the node agent's `WorkSource` and its `Reports`. Open
@@ -132,6 +159,8 @@ class Registry:
         self, servers: tuple[str, ...], identity: Identity, *, tls: ssl.SSLContext | None, token_file: Path | None
     ) -> None:
         self.identity = identity
+        self._boot_id = read_boot_id()
+        self.admission = Admission(self._introduce)
         self._token_file = token_file
         self.has_copies = False
         """Whether the latest work gives this node a copy of a replicated volume."""
@@ -177,12 +206,34 @@ class Registry:
         429.
 
         A request may reach several servers. That is harmless, because each request of a node agent states what is or
-        shall be.
+        shall be. Once the servers have refused this boot, nothing is sent, and the answer is that refusal.
         """
+        named = header_of(self.identity.id, self._boot_id)
+        send = partial(self._send, method, path, body, named, parameters, seconds, token)
+        if not self.admission.refusal:
+            if (answer := await send()).reason != BOOT_UNCONFIRMED:
+                return answer
+            await self.admission.settle()
+        if self.admission.refusal:
+            return Answer(self._answering, 409, {}, self.admission.refusal.encode())
+        if (answer := await send()).reason == BOOT_UNCONFIRMED:
+            raise RegistryUnavailable("the servers haven't admitted this boot yet")
+        return answer
+
+    async def _send(
+        self,
+        method: str,
+        path: str,
+        body: Any,
+        headers: Mapping[str, str],
+        parameters: Mapping[str, str] | None = None,
+        seconds: float = HEARTBEAT_SECONDS,
+        token: str | None = None,
+    ) -> Answer:
         caller = Connection(token=self.identity.secret if token is None else token)
         request = request_of(caller, method, path, (parameters or {}).items(), msgspec.to_builtins(body), seconds)
         # aiohttp would ask for gzip, and the server would then compress each node's work at each change.
-        request = request._replace(headers={**request.headers, "Accept-Encoding": "identity"})
+        request = request._replace(headers={**request.headers, **headers, "Accept-Encoding": "identity"})
         try:
             answer = await self._members.repeat(request, harmless=True)
         except ClientError as error:
@@ -314,6 +365,26 @@ class Registry:
             raise NotKnown(answer.text.strip()[:_TEXT])
         if answer.status >= 300:
             raise RegistryUnavailable(answer.text.strip()[:_TEXT] or f"status {answer.status}")
+
+    # These methods tell the servers which machine this is.
+
+    async def _introduce(self, answers: int, waited: int) -> Verdict:
+        address = self._transport.own_address(self._known)
+        body = Introduction(boot_id=self._boot_id, address=address, answers=answers, waited=waited)
+        answer = await self._send("PUT", self._own("boot"), body, {})
+        self._must_be_known(answer)
+        try:
+            return msgspec.json.decode(answer.text, type=Verdict)
+        except msgspec.DecodeError as error:
+            raise RegistryUnavailable(f"its answer can't be read: {error}") from None
+
+    async def remind(self, *, is_running: bool) -> None:
+        """Try once to tell the servers whether this refused node agent runs on. Only health depends on that."""
+        body = Reminder(boot_id=self._boot_id, address=self._transport.own_address(self._known), is_running=is_running)
+        try:
+            self._must_be_known(await self._send("PUT", self._own("refused-boot"), body, {}))
+        except RegistryUnavailable as error:
+            log.warning("refusal_not_noted", reason=str(error))
 
     # These methods register the node and send its heartbeats.
 

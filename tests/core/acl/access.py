@@ -125,6 +125,7 @@ from volstore.core.lifecycle.commands import (
 from volstore.core.lifecycle.queue.jobs import ReportProgress
 from volstore.core.lifecycle.rows import NewDisk, Question
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
+from volstore.core.nodes.boots import IntroduceBoot, NoteRefusedBoot
 from volstore.core.nodes.commands import (
     DeleteNode,
     DeleteNodePool,
@@ -418,6 +419,8 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (NoteQuorumBrake("n1", ""), set()),
     (AwaitBoot(("n1",)), set()),
     (ReportAgent("n2", "stopped"), {"n2"}),
+    (IntroduceBoot("n2", "boot", "10.0.0.2"), {"n2"}),
+    (NoteRefusedBoot("n2", "boot", "10.0.0.2"), {"n2"}),
     (AssignCheckers("n1", ("n2",)), set()),
     (ReportCheck("n2", "n1", 1, "on"), {"n2"}),
     (BeginFence("n1", 1, "n2"), set()),

@@ -74,6 +74,7 @@ ADMITTED = [
     (OWN_NODE | READS_NODES, "listNodeAllocations"),
     (OWN_NODE | {"node write"}, "heartbeat"),
     (NODES, "refreshNode reportFenceOutcome reportAgentState reportFenceCheck reportHostVolume reportRefusedUses"),
+    (NODES, "introduceBoot noteRefusedBoot"),
     (NODES, "reportAttachments reportExpansion drawTicket renewLease reportOutcome"),
     (NODES, "reportCopies reportCopyChecks recallCopies askAboutCopy"),
     (NODES, "reportInventory reportService joinQueue reportStanding"),

@@ -29,7 +29,7 @@ OURS = {
     *("fenceNode", "pauseFailover", "putFenceDevice", "setVolumeFailover"),
     *("reportHostVolume", "reportAttachments", "reportOutcome", "renewLease", "reportExpansion"),
     *("reportConditions", "reportUsage", "reportStorage", "reportFenceCheck", "reportFenceOutcome"),
-    *("addFenceDevice", "requestPowerOff", "reportAgentState"),
+    *("addFenceDevice", "requestPowerOff", "reportAgentState", "introduceBoot", "noteRefusedBoot"),
     *("askAboutCopy", "recallCopies", "reportCopies", "reportCopyChecks"),
 }
 """Only volstore's own node agent and command line send these: they have no fields of others' to pass over."""

@@ -53,6 +53,8 @@ BODIES: dict[str, Any] = {
     "addFenceDevice": {"Program": "fence_wti", "Group": 2},
     "requestPowerOff": {"Reason": "r"},
     "reportAgentState": {"State": "running"},
+    "introduceBoot": {"BootID": "b"},
+    "noteRefusedBoot": {"BootID": "b"},
     "reportFenceCheck": {"NodeID": "v", "Revision": 1, "Result": "on"},
     "reportFenceOutcome": {"Attempt": 1, "Result": "off"},
     "pauseFailover": {"Paused": True},

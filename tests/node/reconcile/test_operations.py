@@ -169,7 +169,7 @@ async def test_no_call_begins_after_a_suspend_that_has_outlasted_the_lease(monke
     host, store = SimpleNamespace(table=lambda: None), SimpleNamespace(is_new=False, damaged=[])
     source, reports = SimpleNamespace(poll=poll), SimpleNamespace(outcome=outcome)
     agent = Reconciler(host, store, lambda on_change: {"dirs": plugin}, reports, boot_id="boot")
-    agent._prepared.set()
+    agent.prepared.set()
     polling = asyncio.create_task(WorkFeed(source, [agent], agent.poll_pause).run())
     async with asyncio.timeout(60):
         await polled.wait()

@@ -22,6 +22,7 @@ from volstore.api.common.views import View, encode
 from volstore.api.joining import check_name
 from volstore.api.nodes import views
 from volstore.api.nodes.body import REPORT, STATUS, TEXTS, read_node, read_status
+from volstore.api.nodes.boots import must_name_boot, note_unnamed_boot
 from volstore.core.acl.callers import Rights, may_control, may_join, sees_allocation
 from volstore.core.attachments.claiming import reaches
 from volstore.core.claims.rows import Allocation
@@ -54,6 +55,7 @@ NO_NODES = frozenset(
     (
         "allocations",
         "attachments",
+        "boot",
         "conditions",
         "copies",
         "copy-checks",
@@ -74,6 +76,7 @@ NO_NODES = frozenset(
         "inventory",
         "purge",
         "refused",
+        "refused-boot",
         "remove",
         "service",
         "standby",
@@ -195,6 +198,9 @@ async def _put(call: http.Call) -> http.Reply:
     if report.manages and (why := too_old_agent(node.attributes)):
         raise ApiError(409, why)
     call.caller.shows(call.service.registry.state, node.secret_hash)
+    if report.manages:
+        await note_unnamed_boot(call, path_id)
+        must_name_boot(call, path_id)
     done = await http.commit(call, node_commands.ReportNode(replace(node, id=path_id), report.manages), _vouched)
     return done.reply(_reported(call, done.index))
 
@@ -255,6 +261,7 @@ def _reported(call: http.Call, index: int) -> http.Json:
 async def _heartbeat(call: http.Call) -> http.Reply:
     """Take a heartbeat. The leader only notes it in memory, and proposes a command only if the heartbeat makes the node
     ready."""
+    must_name_boot(call, call.path_id(_MISSING))
     deadline = asyncio.get_running_loop().time() + call.service.settings.deadline
     heard = await call.service.registry.heartbeat(call.path_id(_MISSING), deadline)
     return http.Reply(

@@ -388,6 +388,8 @@ def delete_node(state: State, command: DeleteNode, *, swept: bool = False, is_lo
     if swept or state.attachments.host(command.id) is not None:
         kept_drains.keep(state, old)
     state.attachments.remove_host(command.id)
+    if command.id in state.boots.rows:
+        state.boots.remove(command.id)
     state.remove_node(command.id)
     follow_node(state, old, None)
     release_node(state, command.id)

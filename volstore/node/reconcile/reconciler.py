@@ -260,7 +260,7 @@ class Reconciler:
         self.work: Work | None = None
         self.seen: HostReport | None = None
         """The last report, which describes the host as it was last observed."""
-        self._prepared = asyncio.Event()
+        self.prepared = asyncio.Event()
         """This event is set once the host is prepared and the records are loaded. No work is taken before that."""
         self._news = asyncio.Event()
         self._listeners = 0
@@ -299,7 +299,7 @@ class Reconciler:
                 group.create_task(self._dead_mounts.watch_devices())
                 group.create_task(self.replicated.watch(self._look_again))
                 with MountWatch(lambda: self.reconcile()):
-                    self._prepared.set()
+                    self.prepared.set()
                     await asyncio.Event().wait()
         finally:
             await self._stop()
@@ -314,7 +314,7 @@ class Reconciler:
         await self.plugins.close()
 
     async def take_work(self, work: Work, answered_at: float) -> None:
-        await self._prepared.wait()
+        await self.prepared.wait()
         is_first = self.work is None
         self._take_attachments(replace(work, attachments=[self._in_this_boot(one) for one in work.attachments]))
         operations = [operation for operation in work.operations if operation.kind in CALLS]
