@@ -49,7 +49,8 @@ class Machine(Host):
                 [*command, *places], stdout=subprocess.PIPE, text=True, start_new_session=True
             )
             assert self._kernel.stdout is not None
-            assert self._kernel.stdout.readline() == "booted\n"
+            with self._kernel.stdout as said:
+                assert said.readline() == "booted\n"
             self.start()
 
     def cut_power(self) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import signal
 import socket
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -295,3 +296,23 @@ def test_a_controllers_call_that_fails_is_made_again(fleet: Fleet) -> None:
     # Failed calls may still be carried out: the detach that succeeded is confirmed by another one.
     until(lambda: not fleet.ask("GET", f"/v1/node/{host.id}/volumes")["Attachments"], "it is detached")
     assert len(fleet.calls("ControllerUnpublishVolume")) == 3
+
+
+@pytest.mark.parametrize("has_path", [True, False])
+def test_a_fence_kills_the_users_of_a_permanent_mount_and_nobody_else(fleet: Fleet, has_path: bool) -> None:
+    one, _ = two_hosts(fleet)
+    place = one.mount() if has_path else one.run("mount", "db1", "-")[1]
+    user, stranger = (
+        subprocess.Popen(["sleep", "300"], cwd=cwd) for cwd in (place, fleet.driver_settings.volumes / "db1")
+    )
+    try:
+        fleet.ask("PUT", f"/v1/node/{one.id}/fence", {"Force": True})
+        assert user.wait(60) == -signal.SIGKILL
+        until(lambda: not one.holds(), one.text)
+        assert stranger.poll() is None
+    finally:
+        for process in (user, stranger):
+            process.kill()
+            process.wait()
+    if has_path:
+        remove_sealed(one.user / "db1")

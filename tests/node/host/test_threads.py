@@ -34,7 +34,7 @@ def test_an_unmount_waits_for_a_writer_in_any_thread(world, way, by_force):
     until(lambda: world.state("a1") == "gone", world.error)
 
 
-def test_no_other_host_mounts_and_a_fenced_host_stays_occupied_while_a_thread_can_write(tmp_path):
+def test_no_other_host_mounts_while_a_thread_can_write_and_a_fence_kills_that_thread(tmp_path):
     with fleet_of(tmp_path) as fleet:
         one, two = fleet.host("h1"), fleet.host("h2")
         one.start()
@@ -51,7 +51,6 @@ def test_no_other_host_mounts_and_a_fenced_host_stays_occupied_while_a_thread_ca
             before = len(one.text())
             fleet.ask("PUT", f"/v1/node/{one.id}/fence", {"Force": True})
             one.start_agent()
-            until(lambda: f"[{pid}]" in one.text()[before:], one.text)
-            assert one.holds()
-        until(lambda: not one.holds(), one.text)
+            until(lambda: f"processes={pid}" in one.text()[before:], one.text)
+            until(lambda: not one.holds(), one.text)
         done(two, Do="mount", Volume="db1")

@@ -1,8 +1,8 @@
 """Stops the users of volumes when the volumes must leave this host, which is after a fence and at a shutdown.
 
 The node agent unmounts nothing that is in use, and neither an engine nor systemd knows that a volume must go. After a
-fence another host may be writing already, so containers and the users of fstab mounts are killed at once. At a shutdown
-a container may outlive its engine, as it does with Docker's live-restore. Unless it is stopped here, its volume stays
+fence another host may be writing already, so containers and the users of all mounts are killed at once. At a shutdown a
+container may outlive its engine, as it does with Docker's live-restore. Unless it is stopped here, its volume stays
 claimed by a host that is off.
 """
 
@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import signal
-from collections.abc import AsyncGenerator, Collection
+from collections.abc import AsyncGenerator, Collection, Mapping
 
 import structlog
 
@@ -60,12 +60,29 @@ class Stopping:
         plugins = self._reconciler.plugins.all()
         return {plugin.id: found for plugin in plugins if (found := hold_stop.container_behind(plugin.settings.socket))}
 
-    async def _users(self, targets: set[str]) -> tuple[dict[Container, list[Process]], list[Process]]:
-        """Return the containers that use the targets, and the other processes that work in their fstab mounts. The
-        plugins' own containers are left out."""
+    def _permanent_mounts(self, volumes: Collection[VolumeKey]) -> tuple[set[str], dict[str, tuple[str, str]]]:
+        """Return the targets of the volumes' permanent mounts, and the origin of each path at which users have them.
+        Users of a mount without a path work in its target."""
+        targets, places, table = set[str](), dict[str, tuple[str, str]](), self._reconciler.table()
+        for record in filter(None, map(self._reconciler.records.get, volumes)):
+            for target in record.targets.values():
+                if is_hold(target.allocation_id):
+                    continue
+                targets.add(point := self._reconciler.paths.target(record.key, target.allocation_id))
+                if target.bound is not None:
+                    places[target.path] = target.bound
+                elif not target.path and (mounts := table.at(point)):
+                    places[point] = mounts[-1].origin
+        return targets, places
+
+    async def _users(
+        self, targets: set[str], places: Mapping[str, tuple[str, str]]
+    ) -> tuple[dict[Container, list[Process]], list[Process]]:
+        """Return the containers that use the targets, and the other processes that work in their fstab mounts or in
+        `places`. The plugins and their containers are left out."""
         binds = {
             hold.path: hold.origin for hold in self._holds.every() if hold.key.kind == FSTAB and hold.target in targets
-        }
+        } | dict(places)
         try:
             base = self._reconciler.paths.base
             containers = await hold_stop.containers_using(self._reconciler.table(), base, targets) if targets else {}
@@ -76,7 +93,9 @@ class Stopping:
         for driver in self._drivers().values() if containers else ():
             containers.pop(driver, None)
         contained = {process for members in containers.values() for process in members}
-        return containers, [process for process in others if process not in contained]
+        plugins = self._reconciler.plugins.all() if others else ()
+        spared = {hold_stop.process_behind(plugin.settings.socket) for plugin in plugins}
+        return containers, [process for process in others if process not in contained and process.pid not in spared]
 
     # This runs after a fence.
 
@@ -84,10 +103,12 @@ class Stopping:
         """Kill the users of the volumes that a fence has taken, until the task is cancelled. The search is repeated,
         because a restart policy may bring a killed container back."""
         while True:
-            if not self._reconciler.revoked or not (targets := self._targets(self._reconciler.revoked)):
+            revoked = self._reconciler.revoked
+            permanent, places = self._permanent_mounts(revoked) if revoked else (set(), {})
+            if not revoked or not (targets := self._targets(revoked) | permanent):
                 await self._reconciler.news()
                 continue
-            containers, others = await self._users(targets)
+            containers, others = await self._users(targets, places)
             # The containers of a run are killed with its hold, in a way that their restart policies don't undo.
             for hold in self._holds.every() if containers else ():
                 if hold.key.kind == RUN and hold.path and hold.target in targets:
@@ -161,7 +182,7 @@ class Stopping:
         ask_until = clock() + (latest - clock()) / 3
         kill_at: dict[Process, float] = {}
         while True:
-            containers, others = await self._users(self._targets(volumes) - _of_runs(self._holds.every()))
+            containers, others = await self._users(self._targets(volumes) - _of_runs(self._holds.every()), {})
             groups: list[tuple[Container | None, list[Process]]] = [*containers.items()]
             groups += [(None, [process]) for process in others if strays and ".service" not in cgroup_of(process.pid)]
             for container, (first, *descendants) in groups:
