@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import time
 import tomllib
 from unittest import mock
@@ -202,3 +203,23 @@ def test_a_node_reports_again_after_a_restore_and_leaves_only_without_mounts():
         site.done("node", "remove", "h1")
         assert site.client().get("/v1/nodes") == []
         assert remove(site, "h1", "--yes")[0] == 0
+
+
+@needs_root
+def test_a_clone_that_leaves_takes_neither_the_node_nor_the_server_of_its_host_along():
+    """A copy of the folder with another boot ID stands for the clone."""
+    with a_site() as site:
+        site.done(*site.server("s1"))
+        site.done(*site.node("s1", "--join", site.token("node"), "--plugin", "dir"))
+        without = shutil.ignore_patterns("*.pid", "*.sock", "csi")
+        original, clone = site.folder / "s1", site.folder / "clone"
+        shutil.copytree(original, clone, ignore=without)
+        for settings in clone.glob("*.toml"):
+            settings.write_text(settings.read_text().replace(str(original), str(clone)))
+        with (
+            mock.patch("volstore.setup.leaving.read_boot_id", return_value="clone"),
+            mock.patch("volstore.node.registry.read_boot_id", return_value="clone"),
+        ):
+            code, said = remove(site, "clone", "--yes")
+        assert (code, "Change nothing in the cluster" in said, (clone / "node.toml").exists()) == (0, True, False), said
+        assert [node["Status"] for node in site.client().get("/v1/nodes")] == ["ready"]
