@@ -7,6 +7,7 @@ import sys
 from contextlib import nullcontext
 
 from tests.simulation.failover.breaches import BREACHES, made
+from tests.simulation.failover.clones import ClonesWorld
 from tests.simulation.failover.owners import OwnersWorld
 from tests.simulation.failover.rules import Broken
 from tests.simulation.failover.world import World
@@ -23,8 +24,9 @@ def main():
     parser.add_argument("--first", type=int, default=0, help="the first of them")
     parser.add_argument("--breach", choices=list(BREACHES), help="switch this rule of the product off")
     parser.add_argument("--owners", action="store_true", help="let owners stop, maintain and start their services")
+    parser.add_argument("--clones", action="store_true", help="let clones of hosts boot")
     asked = parser.parse_args()
-    world = OwnersWorld if asked.owners else World
+    world = OwnersWorld if asked.owners else ClonesWorld if asked.clones else World
     seeds = range(asked.first, asked.first + asked.seeds) if asked.seed is None else [asked.seed]
     failed = fences = 0
     with made(asked.breach) if asked.breach else nullcontext():

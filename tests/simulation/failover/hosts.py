@@ -48,6 +48,7 @@ class Host:
 
     def __init__(self, world, name, *, serves):
         self.world, self.name, self.serves = world, name, serves
+        self.address = f"the address of {name}"
         self.wants, self.mounted = [], {}
         self.powered, self.linked, self.frozen = False, True, False
         self.boots, self.device = 0, WORKS
@@ -140,7 +141,7 @@ class Host:
             if self.messenger is not None:
                 self.messenger.end()
             self.stopped_in_order, self.messenger = False, None
-            self.agent = Agent(self)
+            self.agent = self.world.agent_kind(self)
             if self.frozen:
                 self.agent.loop.pause(freeze=False)
             self._changed(f"starts its agent in {self.boot_id}")

@@ -11,7 +11,7 @@ import structlog
 
 from tests.core.attachments.helpers import managed
 from tests.core.machine import Machine, allocation, set_device, volume
-from tests.simulation.failover.hosts import FAILS, HANGS, IDLE, LATE, WORKS, Host
+from tests.simulation.failover.hosts import FAILS, HANGS, IDLE, LATE, WORKS, Agent, Host
 from tests.simulation.failover.rules import Rules
 from tests.simulation.loop import NodeLoop, Scheduler
 from volstore.core.attachments.commands import FenceNode, ReportAttachments
@@ -54,6 +54,8 @@ class World:
     """Hosts h0, h1, …, of which the first `servers` are servers too. Each volume has a service on three hosts; the
     last volume is manual. `show` gets a line for everything that happens. `containers`: the services of volumes for
     one writing node are containers that a scheduler starts again and again, and no standbys."""
+
+    agent_kind = Agent
 
     def __init__(
         self,
@@ -130,6 +132,10 @@ class World:
     @property
     def now(self):
         return self.scheduler.now
+
+    @property
+    def machines(self):
+        return list(self.hosts.values())
 
     @property
     def state(self):
@@ -400,7 +406,7 @@ class World:
             self.pass_(SETTLING)
             yield self
         finally:
-            for host in self.hosts.values():
+            for host in self.machines:
                 host.power_off()
             self._loop.kill()
             self.scheduler.stopped = False
