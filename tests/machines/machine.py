@@ -76,6 +76,8 @@ class Machine:
         self.pool = None
         """Its storage for replicated volumes (pools.py), if `Replicas` has given it any."""
         self.boots = 0
+        self.kernel_words = []
+        """Further words for the kernel at the next boot."""
         self._qemu = self._port = self._bmc_options = None
         self._command_numbers = itertools.count(1)
         self._waiting = {}
@@ -112,7 +114,7 @@ class Machine:
         own = f"lab_name={self.name} lab_address={self.address} lab_mounts={','.join(self.mounts)}"
         own += f" lab_root={self.model.root} lab_disk={'sda' if self.model.scsi_root else 'vda'}"
         qemu = [*self.lab.clock.wrapper(), "qemu-system-x86_64"]
-        return [*qemu, *options.split(), "-append", f"{_KERNEL_WORDS} {own}"]
+        return [*qemu, *options.split(), "-append", " ".join([_KERNEL_WORDS, own, *self.kernel_words])]
 
     def _start_disks(self):
         """Returns qemu's arguments. The initial RAM disk finds the root disk and the mounts by their order."""
