@@ -1,5 +1,6 @@
 """The faults that may overlap with anything. Each takes the site, a host and random numbers, and ends by itself."""
 
+from tests.machines import clones
 from tests.machines.lab import at_once
 
 
@@ -18,6 +19,20 @@ def power_cut_of_all(site, host, random):
     for each in site.hosts.values():
         each.power_cut()
     at_once(*(each.boot for each in site.hosts.values()))
+
+
+def cloned_host(site, host, random):
+    """The clone's server stays off, because the manual names a server's clone as a limit. No other fault of a
+    host overlaps, because a clone beside a host that is cut off is a limit too."""
+    clone = clones.clone_of(host, masked=["volstore.service"])
+    site.tools.until(lambda: not site.tools.is_down(host), f"{host.name} is heard after its pause")
+    try:
+        clone.boot()
+        clones.keeps(site, host, clone)
+        _a_while(site, random)
+    finally:
+        clone.power_cut()
+    clones.is_forgotten(site, site.clock.slowdown)
 
 
 def pause(site, host, random):

@@ -36,12 +36,14 @@ _OPENINGS = [
 _OF_LINKS = [faults.pause, faults.pulled_cable, faults.flapping_cable, faults.one_way_link, faults.small_packets_only]
 _KILLS = [faults.killed_server, faults.killed_node_agent, faults.killed_plugin, faults.killed_runner]
 _OF_PARTS = [*_KILLS, faults.lost_tunnel]
-_FAULTS = [*_OF_LINKS * 5, *_OF_PARTS * 3, faults.absent_backup_target, faults.power_cut, faults.power_cut_of_all]
+_RARE = [faults.absent_backup_target, faults.power_cut, faults.power_cut_of_all, faults.cloned_host]
+_FAULTS = [*_OF_LINKS * 5, *_OF_PARTS * 3, *_RARE]
 _QUICK_UPKEEP = [upkeep.move, upkeep.drain, upkeep.growth, upkeep.replaced_copy, upkeep.comparison, upkeep.maintenance]
 _UPKEEP = [*_QUICK_UPKEEP * 3, upkeep.backup, upkeep.restore, upkeep.update, upkeep.reboot]
 _FAULTS_A_MONTH, _UPKEEP_A_MONTH = 20, 12
 _TURNS = {
     faults.power_cut_of_all: ["a", "b", "c"],
+    faults.cloned_host: ["a", "b", "c"],
     faults.absent_backup_target: ["target"],
     upkeep.update: ["a", "b"],
     **{event: [] for event in (*_QUICK_UPKEEP, upkeep.backup, upkeep.restore)},
