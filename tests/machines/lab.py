@@ -59,6 +59,7 @@ class Lab:
         self.in_hub(f"""
             ip link set lo up; ip link add br0 address 02:00:00:00:00:01 type bridge; ip link set br0 up
             ip addr add {HUB}/16 dev br0; ip addr add {SAN}/16 dev br0
+            sysctl -qe net.bridge.bridge-nf-call-iptables=0  # The bridge would fragment what a switch drops.
             cd {self.work}; mkdir .root .upper .work
             mount -t overlay -o lowerdir={image.root},upperdir=.upper,workdir=.work overlay .root
             for place in {self.work} {self.cgroup} /proc; do mkdir -p .root$place; mount --bind $place .root$place; done

@@ -85,7 +85,7 @@ def test_the_tunnel_fits_a_smaller_mtu_even_if_no_route_tells_of_it(replicas):
         have_mtu(above, *hosts)
         wire.write_markers(replicas, holder, PATH)
         replicas.in_step()
-    replicas.lab.in_hub(f"ip link set br0 mtu 1500; ip link set tap{other.number} mtu 1400")
+    replicas.lab.in_hub(f"ip link set tap{other.number} mtu 1400")
     try:
         have_mtu(1280, other)
         replicas.in_step()
