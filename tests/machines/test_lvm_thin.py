@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from tests.machines import lvm
+from tests.machines import lvm, thin_damage
 from tests.machines.cluster import until
 
 
@@ -77,47 +77,56 @@ def test_the_plugin_of_a_thin_pool_passes_csi_sanity(host):
 
 def test_a_flagged_or_damaged_pool_takes_no_writes_until_the_printed_commands_have_repaired_it(cluster, host):
     """This comes last, because it ends with a damage that loses data."""
-    pool, stopping = "own-volstore--pool", "systemctl stop volstore-lvm@own; vgchange -an own"
+    stopping = "systemctl stop volstore-lvm@own; vgchange -an own"
+    reading = "volstore mount t-check /srv/check >/dev/null 2>&1; cat /srv/check/f"
     cluster.sh("volstore volume create t-check --class lvm-own --size 16MiB")
     host.sh("volstore mount t-check /srv/check; echo first >/srv/check/f; volstore unmount t-check")
+    name = cluster.api("GET", "/v1/volume/csi/t-check")["ExternalID"]
 
     def is_writable():
-        return " rw " in host.run(f"dmsetup status {pool}-tpool").stdout
+        return " rw " in host.run("dmsetup status own-volstore--pool-tpool").stdout
 
-    def faults():
-        """For a plugin that can't start, health names this command."""
-        return [
-            *lvm.problems(cluster, "storage-fault"),
-            *cluster.sh("volstore plugin status --verbose lvm-own").split("\n"),
-        ]
+    def printed(cause):
+        """For a plugin that can't start, health names `plugin status`."""
 
-    def printed_repair(cause):
+        def fault():
+            status = cluster.sh("volstore plugin status --verbose lvm-own").split("\n")
+            return next((text for text in (*lvm.problems(cluster, "storage-fault"), *status) if cause in text), None)
+
+        return re.search("`(volstore plugin repair-pool .*?)`", until(fault, cause))[1]
+
+    def repair(cause):
         host.sh("systemctl start volstore-lvm@own")
-        fault = until(lambda: next((text for text in faults() if cause in text), None), cause)
+        command = printed(cause)
         assert not is_writable()
-        return "; ".join(command for command in re.findall("`(.*?)`", fault) if "SIZE" not in command)
+        return host.sh(command)
 
-    def erase_block_named_at(byte):
-        superblock = int(host.sh(f"dmsetup table {pool}_tmeta").split()[-1]) // 8
-        reading = f"dd if={lvm.DISK}1 bs=4k skip={superblock} count=1 iflag=direct status=none"
-        block = superblock + int(host.sh(f"{stopping} >/dev/null; {reading} | od -An -tu8 -j{byte} -N8").split()[-1])
-        host.sh(f"dd if=/dev/zero of={lvm.DISK}1 bs=4k seek={block} count=1 oflag=direct")
-
-    def follow_health(cause):
-        host.sh(printed_repair(cause))
-        until(lambda: is_writable() and not lvm.problems(cluster, "storage-fault"), "the pool works again")
+    def works_again():
+        until(lambda: not lvm.problems(cluster, "storage-fault"), "the pool has no fault")
         until(lambda: lvm.is_healthy(cluster, host, "own"), "the plugin is healthy")
-        assert host.sh("volstore mount t-check /srv/check >/dev/null 2>&1; cat /srv/check/f") == "first\n"
+        assert (host.sh(reading), is_writable()) == ("first\n", True)
         host.sh("volstore unmount t-check")
 
     lvm.flag_pool(host, "own")
     host.sh(stopping)
-    follow_health("metadata_read_only")
+    assert "lost nothing" in repair("metadata_read_only")
+    works_again()
 
-    erase_block_named_at(80)  # The superblock names the counts of the data blocks there, which a repair can rebuild.
-    follow_health("Check of pool own/volstore-pool failed")
+    host.sh(f"{stopping}; {thin_damage.command('own', 'counts')}")
+    assert "lost nothing" in repair("Check of pool own/volstore-pool failed")
+    works_again()
+    assert "volstore-pool_meta0" not in lvm.logical_volumes(host, "own")
 
-    erase_block_named_at(328)  # That is the list of the pool's volumes.
-    assert host.run(printed_repair("Check of pool own/volstore-pool failed")).returncode != 0
-    assert (is_writable(), host.run("systemctl is-active volstore-lvm@own").stdout.strip()) == (False, "inactive")
-    assert "volstore-pool_meta0" in lvm.logical_volumes(host, "own")
+    host.sh(f"{stopping}; {thin_damage.command('own', 'the list of volumes')}")
+    assert "blocks may be lost" in repair("Check of pool own/volstore-pool failed")
+    host.reboot()
+    accepting = printed(f"--accept-loss {name}")
+    access = {"mount": {}, "access_mode": {"mode": "SINGLE_NODE_WRITER"}}
+    staging = {"volume_id": name, "staging_target_path": "/srv/staged", "volume_capability": access}
+    assert "may have lost blocks" in host.sh(lvm.calling("own", [("NodeStageVolume", staging)]))
+    if (ended := host.run(accepting)).returncode:  # Debian 12's repair drops all volumes.
+        assert "nothing left" in ended.stdout
+        cluster.sh("volstore volume delete t-check; volstore volume bin empty --yes t-check")
+        until(lambda: name not in lvm.logical_volumes(host, "own"), "the volume is gone")
+    else:
+        assert host.sh(reading) == "first\n"

@@ -71,7 +71,7 @@ def test_a_flagged_pool_stays_stopped_until_the_printed_commands_have_repaired_i
         return [text for text in lvm.problems(replicas.cluster, "storage-fault") if "as soon as it has started" in text]
 
     (fault,) = replicas.until(faults, "health prints the repair")
-    replicas.on(standby, "; ".join(re.findall("`(.*?)`", fault)))
+    assert "lost nothing" in replicas.on(standby, re.search("`(.*?)`", fault)[1])
     replicas.compare_copies()
 
 

@@ -62,3 +62,10 @@ def test_no_copy_is_catching_up_once_the_only_current_copy_went_back(requests, d
     ask(machine, "a", ALONE, PARTED, *requests, LET_GO, WENT_BACK)
     sees(machine, "b", connected=True, disk=disk)
     assert shown(machine) == [("away", "old", False)] * 2
+
+
+@pytest.mark.parametrize(("words", "ending"), [(50, "`lvchange -an vg0/pool && lvconvert vg0/pool`)"), (56, "run …)")])
+def test_a_command_in_a_long_reason_is_whole_or_left_out(words, ending):
+    machine = healthy()
+    sees(machine, "b", fault=DISK_FAILED, detail=f"{'word ' * words}run `lvchange -an vg0/pool && lvconvert vg0/pool`")
+    assert conditions(machine.state, machine.state.replicas.get(DISK))[1].reason.endswith(ending)

@@ -198,3 +198,17 @@ def test_a_pair_that_crashed_while_unused_is_resynced_from_the_copy_that_was_cur
         assert target.host.whole
 
     Simulation(0, tmp_path).play(story)
+
+
+@pytest.mark.parametrize("is_holder", [True, False])
+def test_a_copy_whose_pool_loses_blocks_after_an_orderly_shutdown_is_filled_anew(tmp_path, is_holder):
+    async def story(simulation):
+        damaged = next(computer for computer in simulation.computers if computer.host.primary == is_holder)
+        damaged.change(drbd.kill)
+        await damaged.restart(boots=True, in_order=True)
+        damaged.mark = -1
+        damaged.change(lambda host, peer, linked: (replace(host, whole=False, went_back=drbd.KNOWN), peer, linked))
+        await simulation.becomes_well()
+        assert damaged.host.whole
+
+    Simulation(0, tmp_path).play(story)

@@ -10,6 +10,7 @@ from tests.node.replicas.scripted import FROZEN, PRIMARY, ScriptedHost, orders, 
 from volstore.node.replicas import drbd, marks
 from volstore.node.replicas.rounds import UNHEARD_SECONDS
 from volstore.node.work import RegistryUnavailable
+from volstore.plugins.replicated.changes import write_loss
 from volstore.protocol.copy_checks import CheckOrders
 from volstore.protocol.replicas import BEHIND, CURRENT
 
@@ -144,3 +145,18 @@ async def test_a_request_that_failed_before_the_peer_knocked_does_not_allow_a_co
         await host.round()
     host.seen, host.silence = replace(FROZEN, connection=drbd.STANDALONE), None
     assert await host.round() == ["ask alone"]
+
+
+def test_a_loss_of_blocks_is_below_every_mark_until_a_new_mark_is_written(disk):
+    write_loss(disk)
+    assert marks.rise(disk, "one", 0) == marks.read(disk, "one") < 0
+    assert marks.write(disk, "one", 1) == marks.read(disk, "one") > 0
+
+
+@pytest.mark.parametrize("blank", [True, False])
+async def test_a_copy_that_has_lost_blocks_is_reset_although_it_left_in_order_and_no_mark_is_known(tmp_path, blank):
+    host = ScriptedHost(tmp_path, told := orders(blank=blank), scripted.STOPPED)
+    host.pairs.store(scripted.KEY, told.pair)
+    host.pairs.note_holes(scripted.KEY, possible=False)
+    host.mark = -1
+    assert (await deeds(host, 4))[1:] == ["read mark", "ask went-back", "new UUIDs", "write mark"]

@@ -417,13 +417,13 @@ async def test_a_disk_is_attached_after_a_grant_and_with_our_handler(start, hole
     host = without_holes(start(orders(UNPROVEN), STOPPED))
     host.pairs.note_holes(KEY, possible=holes)
     attaching = ["use handler", *["full sync"] * holes, "attach"]
-    assert [await host.round() for _ in range(3)] == [["ProvideCopy"], ["ask detached"], attaching]
+    assert [await host.round() for _ in range(4)] == [["ProvideCopy"], ["read mark"], ["ask detached"], attaching]
     assert host.pairs.may_have_holes(KEY)
 
 
 async def test_a_copy_that_was_detached_in_order_starts_without_saying_detached(start):
     host = without_holes(start(orders(wanted=False), STOPPED))
-    assert [await host.round() for _ in range(3)] == [["ProvideCopy"], ["ask let-go"], ["use handler", "attach"]]
+    assert [await host.round() for _ in range(4)][1:] == [["read mark"], ["ask let-go"], ["use handler", "attach"]]
     assert not host.pairs.left_in_order(KEY)
 
 
@@ -432,6 +432,7 @@ async def test_such_a_copy_says_detached_only_if_its_disk_is_failed_or_lost(star
     host = without_holes(start(orders(wanted=False), STOPPED))
     host.plugin_error = error
     assert [await host.round() for _ in range(2)] == [["ProvideCopy"], ["ask detached"] * says]
+    assert host.pairs.may_have_holes(KEY) == says
 
 
 @pytest.mark.parametrize(("clean", "deeds"), [(0, ["invalidate-remote"]), (4, ["flush", "ask in-step"])])
@@ -479,7 +480,7 @@ async def test_a_disk_that_was_given_up_has_no_holes_until_it_fails(start):
     for _ in range(2):
         await host.round()
     host.rounds.tell(replica(orders(UNPROVEN)))
-    assert [await host.round() for _ in range(2)] == [["ask detached"], ["use handler", "attach"]]
+    assert [await host.round() for _ in range(3)] == [["read mark"], ["ask detached"], ["use handler", "attach"]]
     host.rounds.disk_gives_errors = True
     assert await host.round() == ["detach --force=yes"]
     await host.round()

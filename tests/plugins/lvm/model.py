@@ -12,6 +12,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from volstore.csi.serving import Refusal
+from volstore.plugins.lvm.group import POOL
+from volstore.plugins.lvm.programs import ProgramFailed
 
 EXTENT = 4 * 2**20
 WRITERS = ("lvcreate", "lvremove", "lvextend", "lvrename", "vgchange")
@@ -31,6 +33,10 @@ class Volume:
     health: str = ""
     is_skipped: bool = False
     when_full: str = "queue"
+    damage: str = ""
+    """What is wrong with a pool's metadata. A repair mends "counts" without a loss. It can't read "a leaf", takes
+    "an older tree", drops "all volumes", and fails at "everything"."""
+    is_dropped: bool = False
 
 
 class Model:
@@ -80,12 +86,12 @@ class Model:
         pairs = [word.partition("=") for word in arguments if word.startswith("--")]
         options = {key: value for key, _, value in pairs} | {"tags": [v for k, _, v in pairs if k == "--addtag"]}
         words = [word.removeprefix("vg/") for word in arguments if not word.startswith("-")]
-        getattr(self, "_" + program.replace(".", "_"))(options, words)
+        said = getattr(self, "_" + program.replace(".", "_"))(options, words)
         if self.dies_after is not None:
             self.dies_after -= 1
             if not self.dies_after:
                 raise Refusal("INTERNAL", "the host has died")
-        return ""
+        return said or ""
 
     def _lvcreate(self, options, words):
         name = options["--name"]
@@ -121,10 +127,31 @@ class Model:
         self.volumes[words[2]] = self.volumes.pop(words[1])
 
     def _lvchange(self, options, words):
-        volume = self.volumes[words[0]]
-        volume.is_skipped |= options.get("--setactivationskip") == "y"
-        if options.get("--activate") == "y" and (not volume.is_skipped or "--ignoreactivationskip" in options):
-            self.activated.add(words[0])
+        for name in set(words) - {f"{POOL}_tmeta"}:
+            volume = self.volumes[name]
+            volume.is_skipped |= options.get("--setactivationskip") == "y"
+            volume.tags = [text for text in (*volume.tags, *options["tags"]) if text != options.get("--deltag")]
+            if options.get("--activate") == "y" and (not volume.is_skipped or "--ignoreactivationskip" in options):
+                if volume.is_dropped or (name == POOL and volume.damage):
+                    raise ProgramFailed("lvchange", 5, "Check of pool failed. " * 20)
+                self.activated.add(name)
+
+    def _lvconvert(self, options, words):
+        pool = self.volumes[POOL]
+        if pool.damage == "everything":
+            raise ProgramFailed("lvconvert", 5, "Manual repair required!")
+        numbers = [int(name.removeprefix(f"{POOL}_meta")) for name in self.volumes if name.startswith(f"{POOL}_meta")]
+        self.volumes[f"{POOL}_meta{max(numbers, default=-1) + 1}"] = Volume(EXTENT, damage=pool.damage)
+        for volume in self.volumes.values():
+            volume.is_dropped |= volume.type == "thin" and pool.damage == "all volumes"
+        pool.damage = ""
+
+    def _thin_dump(self, options, words):
+        name = words[-1].rpartition("/vg-")[2].replace("--", "-")
+        damage = "" if name == f"{POOL}_tmeta" else self.volumes[name].damage
+        if damage == "all volumes" or (damage == "a leaf" and "--skip-mappings" not in options):
+            raise ProgramFailed("thin_dump", 64, "checksum error")
+        return f'<device dev_id="1" mapped_blocks="{601 if damage == "an older tree" else 600}" transaction="0">'
 
     def _vgchange(self, options, words):
         self.tags += options["tags"]

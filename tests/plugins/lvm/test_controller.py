@@ -200,7 +200,7 @@ async def test_a_pool_is_measured_without_a_mount_and_takes_no_more_when_it_is_n
     pool.percent, pool.metadata_percent = 10, 96
     assert "--poolmetadatasize" in await refusal(host.create("more"))
     pool.health = "metadata_read_only"
-    assert "lvconvert --yes --repair" in (await host.report()).faults[0]
+    assert "`volstore plugin repair-pool vg`" in (await host.report()).faults[0]
 
 
 async def test_a_full_metadata_area_refuses_new_volumes_for_good_and_allows_deletes(host, model):

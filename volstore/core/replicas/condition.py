@@ -77,7 +77,7 @@ class Condition(NamedTuple):
     @property
     def reason(self) -> str:
         detail = self.seen.detail if self.seen is not None and self.cause and self.cause == self.fault else ""
-        return self.short_reason + (f" ({shortened(detail, _LONGEST_DETAIL)})" if detail else "")
+        return self.short_reason + (f" ({_without_half_command(detail)})" if detail else "")
 
     @property
     def is_lost(self) -> bool:
@@ -88,6 +88,12 @@ class Condition(NamedTuple):
     def is_whole(self) -> bool:
         """Whether the copy has the volume as it was at some time. One that has only partly caught up doesn't."""
         return self.seen is not None and self.seen.disk in ("UpToDate", "Consistent", "Outdated")
+
+
+def _without_half_command(detail: str) -> str:
+    """Shorten a host's text. A command that doesn't fit is left out, because half of a command may do harm."""
+    text = shortened(detail, _LONGEST_DETAIL)
+    return f"{text.rpartition('`')[0]}…" if text.count("`") % 2 else text
 
 
 def conditions(state: State, row: ReplicatedDisk) -> tuple[Condition, Condition]:

@@ -94,7 +94,10 @@ def loss_by_using(state: State, row: ReplicatedDisk, own: Condition, other: Cond
     if SPLIT_BRAIN in (own.cause, other.cause):
         lost = f"Everything that was written on {erased} since the copies parted is lost."
     elif access.lacks_source(state, row):
-        lost = f"The volume goes back to the time of the image on {kept}, or to when that copy last got writes."
+        lost = (
+            f"The volume goes back to the time of the image on {kept}, or to when that copy last got writes. If a "
+            f"repair of the pool on {kept} has lost blocks, parts of the volume are zeros or old."
+        )
     elif own.is_good:
         lost = f"The copy on {kept} has every acknowledged write, but it is the only copy until the other is rebuilt."
     elif own.copy.state == BEHIND and not doubt.doubted_since(state, row):

@@ -57,7 +57,7 @@ class Seen(Struct, frozen=True):
     kernel_uses: bool = False
     """Whether the kernel itself uses the mount, as for an NFS export."""
     went_back: bool = False
-    """Whether the copy's mark is lower than a mark that it has reported."""
+    """Whether the copy's mark is lower than a mark that it has reported, or says that the copy has lost blocks."""
     barred: bool = False
     """Whether DRBD has a secret with which it can't connect again."""
     unheard: bool = False

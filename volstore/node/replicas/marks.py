@@ -3,6 +3,8 @@
 A copy's *mark* is a rising number in the last block of the logical volume for DRBD's metadata, which DRBD never uses.
 That block moves when the volume grows. So the mark's upper bits are the size of that logical volume, and growing can
 only raise the mark.
+
+If a repair of the pool may have lost blocks of a copy, the plugin replaces the copy's mark by one below all others.
 """
 
 from __future__ import annotations
@@ -15,7 +17,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from volstore.protocol.lost_blocks import LOSS_MARK
+
 _BLOCK = 4096
+_BELOW_ALL = -1
 _RAISES = 2
 """A snapshot with memory can raise its old mark once before it hears from the servers. So only the second raise after a
 write proves that the snapshot lacks that write."""
@@ -63,6 +68,8 @@ def read(path: str, copy_id: str) -> int:
     with _opened(path, os.O_RDONLY) as disk, mmap.mmap(-1, _BLOCK) as block:
         size = os.lseek(disk, 0, os.SEEK_END)
         os.preadv(disk, [block], size - _BLOCK)
+        if block[:] == LOSS_MARK:
+            return _BELOW_ALL
         found = re.match(re.escape(_label(copy_id)) + rb"(\d{1,19})\n", block[:])
     return max(_lowest(size), int(found[1]) if found else 0)
 

@@ -306,14 +306,15 @@ class Rounds:
         self._resync_look = self.resyncs.next_look(now)
         unheard, self._unheard = self._unheard, False
         holds_back = self.resyncs.holds_back(now)
-        is_damaged = self.backing.fault in (replicas.DISK_FAILED, replicas.DISK_LOST)
+        if self.backing.fault in (replicas.DISK_FAILED, replicas.DISK_LOST):
+            self._note_holes(possible=True)  # Storage may also lose blocks after an orderly detach.
         return replace(
             seen,
             went_back=self.mark.went_back,
             barred=self._barred,
             unheard=unheard,
             holds_back=holds_back,
-            left_in_order=self._host.pairs.left_in_order(self.key) and not is_damaged,
+            left_in_order=self._host.pairs.left_in_order(self.key),
             has_full_bitmap=left > 0 and left * 1024 >= self._host.kernel.size(note.minor),
         )
 
@@ -361,7 +362,7 @@ class Rounds:
             return await self._do(Do.DISCONNECT, note)  # The other copy was replaced, or a setting has changed.
         elif self.disk_gives_errors:
             return await self._do(Do.DETACH, note)
-        elif self.mark.known and self.mark.found is None and (seen.disk_works or seen.disk != drbd.DISKLESS):
+        elif self.mark.found is None and (seen.disk_works if seen.disk == drbd.DISKLESS else self.mark.known):
             return await self._read_mark(note.minor)
         elif awaits_handler:
             return False

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from volstore.csi.serving import Refusal
-from volstore.plugins.lvm import devices, file_systems, programs, space
+from volstore.plugins.lvm import damage, devices, file_systems, programs, space
 from volstore.plugins.lvm.declaration import own_tag
 from volstore.plugins.lvm.group import (
     BACKUP,
@@ -35,6 +35,7 @@ class Changes:
 
     def __init__(self, group: Group, read: Callable[[], Awaitable[Group]], lock: int, *, shared: bool) -> None:
         group.check_whole()
+        damage.check_not_in_repair(group)
         self.group = group
         self.has_written = False
         self._read = read
@@ -154,6 +155,7 @@ class Changes:
 
     async def _thin_snapshot(self, name: str, requested: str, source: LogicalVolume, *, permission: str) -> None:
         """LVM freezes a mounted source meanwhile, so the copy is of one moment."""
+        damage.check_no_loss(self.group, source)
         options = lvcreate_options(name, [*_tags(requested, source.content), tag("source", source.name)])
         await self._lvm("lvcreate", "--snapshot", *options, f"--permission={permission}", self.group.path(source.name))
 

@@ -14,9 +14,11 @@ from volstore.csi.serving import Refusal
 from volstore.linux.devices import block_devices
 from volstore.linux.mounts import mountinfo
 from volstore.plugins.lvm import programs
-from volstore.plugins.lvm.group import BLOCK, Group
+from volstore.plugins.lvm.group import BLOCK, POOL, Group
 
 MAPPER = Path("/dev/mapper")
+POOL_ENDINGS = ("", "-tpool", "_tdata", "_tmeta")
+"""The endings of the names of a thin pool's devices, in the order in which the devices can be removed."""
 _HIGH_MINORS = range(2**19, 2**20)
 
 log = logging.getLogger(__name__)
@@ -35,6 +37,12 @@ def active_names(group_name: str) -> list[str]:
     """The group's logical volumes that have a device on this host."""
     prefix = device_of(group_name, "").name
     return sorted(device.name.removeprefix(prefix) for device in MAPPER.glob(f"{prefix}*"))
+
+
+def of_pool(group_name: str, *endings: str) -> list[Path]:
+    """The active devices of the group's thin pool that have these endings."""
+    pool = device_of(group_name, POOL)
+    return [device for ending in endings if is_active(device := Path(f"{pool}{ending}"))]
 
 
 def number_of(device: Path) -> str:

@@ -15,7 +15,7 @@ from volstore.csi.requests import path_in, required, size_range
 from volstore.csi.serving import Refusal
 from volstore.linux import syscalls
 from volstore.linux.mounts import mountinfo
-from volstore.plugins.lvm import devices, file_systems
+from volstore.plugins.lvm import damage, devices, file_systems
 from volstore.plugins.lvm.controller import topology_of
 from volstore.plugins.lvm.declaration import PLAIN
 from volstore.plugins.lvm.device_node import DeviceNode, check_unpublished
@@ -50,6 +50,8 @@ class Node(DeviceNode):
         group = await self._storage.read()
         volume = group.find(VOLUME, name)
         capability.check(name, volume.content)
+        damage.check_not_in_repair(group)
+        damage.check_no_loss(group, volume)
         if self._storage.shared and not volume.types <= PLAIN:
             text = f"{name} was converted to another type, whose activation could write to the shared group"
             raise Refusal("FAILED_PRECONDITION", text)

@@ -28,7 +28,7 @@ PACKAGES = {
     **dict.fromkeys(("mount", "losetup"), "mount"),
     "modprobe": "kmod",
     **dict.fromkeys(("drbdsetup", "drbdmeta"), "drbd-utils"),
-    "thin_check": "thin-provisioning-tools",
+    **dict.fromkeys(("thin_check", "thin_dump"), "thin-provisioning-tools"),
     **dict.fromkeys(("mkfs.ext4", "e2fsck", "resize2fs"), "e2fsprogs"),
     **dict.fromkeys(("mkfs.xfs", "xfs_growfs"), "xfsprogs"),
 }
@@ -107,10 +107,14 @@ async def _exit_code(command: list[str], lock: int | None, output: int, errors: 
     return child.wait()
 
 
-async def lvm(command: str, *arguments: str, lock: int | None = None, disks: Sequence[str] = ()) -> str:
-    """Run an LVM command. It reads only `disks`, or all disks of this host if none are given."""
+async def lvm(
+    command: str, *arguments: str, lock: int | None = None, disks: Sequence[str] = (), checking: str = ""
+) -> str:
+    """Run an LVM command. It reads only `disks`, or all disks of this host if none are given. `checking` is the option
+    with which it runs thin_check, in place of the usual ones."""
     only = [f"--devices={','.join(disks)}"] if disks else []
-    settings = [*_SETTINGS, *_accepting_leaks(), *([] if disks else await _without_replicated_disks())]
+    of_check = [f'global/thin_check_options=["{checking}"]'] if checking else _accepting_leaks()
+    settings = [*_SETTINGS, *of_check, *([] if disks else await _without_replicated_disks())]
     return await run("lvm", command, "--config", " ".join(settings), *only, *arguments, lock=lock)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from volstore.csi.storage_report import Contents, Item, StorageReport
-from volstore.plugins.lvm import devices, space
+from volstore.plugins.lvm import damage, devices, space
 from volstore.plugins.lvm.group import SNAPSHOT, VOLUME, Group
 from volstore.plugins.lvm.storage import Storage
 
@@ -24,7 +24,8 @@ class Reporter:
             return StorageReport(name=name, shared_id=shared_id, faults=(why,))
         group = await self._storage.latest()
         self._measure(group)
-        faults = (group.why_flagged, self._why_misplaced(group) if shared else space.pool_fault(group))
+        of_kind = self._why_misplaced(group) if shared else damage.why_in_repair(group) or space.pool_fault(group)
+        faults = (group.why_flagged, of_kind, damage.why_lost(group))
         return StorageReport(
             name=name,
             shared_id=shared_id,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from volstore.csi.serving import Refusal
 from volstore.csi.storage_report import GROUP_METADATA, POOL_METADATA, SPACE, Limit
+from volstore.plugins.lvm.damage import repair_command
 from volstore.plugins.lvm.group import METADATA_SIZE, POOL, Group
 
 FULL_PERCENT = 95
@@ -55,29 +56,6 @@ def _metadata_limit(group: Group) -> Limit:
     return Limit(kind=GROUP_METADATA, used=used, available=group.metadata_free, cure=cure)
 
 
-def pool_repair(group: Group, unit: str) -> str:
-    """The commands that repair the pool. The plugin's `unit` must be stopped, because the plugin would start the pool
-    between two of them.
-
-    Debian 12's repair silently drops the mappings that it can't read, so thin_dump must show that the old metadata was
-    readable. That repair also keeps the kernel's flag needs_check, so the pool's next start must clear the flag.
-    """
-    path, clearing = group.path(POOL), 'global/thin_check_options=["--clear-needs-check-flag"]'
-    steps = (
-        f"lvchange -an {path}",
-        f"lvconvert --yes --repair {path}",
-        f"lvchange -ay -K {path}_meta0",
-        f"thin_dump /dev/{path}_meta0 >/dev/null",
-        f"lvremove --yes {path}_meta0",
-        f"lvchange -ay -K --config '{clearing}' {path}",
-        f"systemctl start {unit}",
-    )
-    return (
-        f"run `systemctl stop {unit}`, and then `{' && '.join(steps)}`. If that line fails, the pool may have lost "
-        'data: see "A damaged thin pool" in docs/setups/storage.md'
-    )
-
-
 def pool_fault(group: Group) -> str:
     """What is wrong with the group's thin pool, with the cure; "" if it works."""
     path, health = group.path(POOL), group.volumes[POOL].health
@@ -88,8 +66,8 @@ def pool_fault(group: Group) -> str:
             f"the thin pool {path} is full, so writes to its volumes fail: {_growing(group, '--size')}, or {_FREEING}"
         )
     return (
-        f"the thin pool {path} has the state {health}, so writes to its volumes fail: unmount them, and "
-        f"{pool_repair(group, f'volstore-lvm@{group.name}')}. If the pool's metadata is full, also "
+        f"the thin pool {path} has the state {health}, so writes to its volumes fail: unmount them, and run "
+        f"`{repair_command(group.name)}` there. If the pool's metadata is full, also "
         f"{_growing(group, '--poolmetadatasize')}"
     )
 

@@ -18,13 +18,12 @@ from volstore.common.tasks import Supervisor, log_only, wait_for
 from volstore.csi.serving import Refusal
 from volstore.linux.devices.block_devices import read_from_each
 from volstore.linux.filesystem.lock_files import locked
-from volstore.plugins.lvm import declaration, devices
+from volstore.plugins.lvm import damage, declaration, devices
 from volstore.plugins.lvm.changes import Changes
 from volstore.plugins.lvm.group import POOL, Group
 from volstore.plugins.lvm.group_lock import group_lock
 from volstore.plugins.lvm.locks import Locks
 from volstore.plugins.lvm.reading import Reader
-from volstore.plugins.lvm.space import pool_repair
 
 PROBE_SECONDS = 4.0
 """The node agent waits five seconds for a probe."""
@@ -82,11 +81,11 @@ class Storage:
             group = await self._read()
             if group.volumes[POOL].health == "partial":
                 group.check_whole()
+            damage.check_not_in_repair(group)
             try:
                 await devices.activate(group, POOL, lock)  # LVM runs thin_check first.
             except Refusal as refusal:
-                repair = f"if its disk works, {pool_repair(group, f'volstore-lvm@{self.name}')}"
-                raise Refusal(refusal.code, f"the thin pool doesn't start ({refusal.text}): {repair}") from None
+                raise damage.start_refusal(group, refusal) from None
 
     async def latest(self) -> Group:
         """The group as it was last read. It serves for what never changes, such as the group's identity."""

@@ -104,3 +104,44 @@ def verb(group_name: str, shared: bool, socket_path: Path | None, node_socket: P
         asyncio.run(run(storage, socket.gethostname(), path, ready=lambda: echo(serving)))
     except OSError as error:
         raise Failed(f"Error: {error.filename or path}: {error.strerror or error}") from None
+
+
+@click.command(
+    "repair-pool",
+    cls=SingleDash,
+    examples=[
+        "volstore plugin repair-pool vg0",
+        "volstore plugin repair-pool vg0 --accept-loss volstore_volume_db1_5f0c2a9e41d7",
+    ],
+)
+@click.argument("group_name", metavar="VG")
+@click.option(
+    "--accept-loss",
+    "accepted",
+    metavar="NAME",
+    multiple=True,
+    help="Repair nothing, but let this logical volume be used although a repair may have lost some of its blocks. "
+    "Health prints the names. May be repeated.",
+)
+def repair_pool(group_name: str, accepted: tuple[str, ...]) -> None:
+    """Repair the damaged thin pool in this host's volume group VG, and check whether blocks are lost.
+
+    Run this as root on the pool's host when health asks for it. It serves the pools of --lvm and of --replicated. If it
+    is interrupted, the pool stays stopped until you repeat it.
+
+    If blocks may be lost, each replicated copy in the pool is filled anew from its other copy. Any other volume or
+    snapshot in the pool can't be used until you accept its loss.
+    """
+    import asyncio
+
+    from volstore.csi.serving import Refusal
+    from volstore.plugins.lvm.repair import accept_loss, repair
+    from volstore.plugins.lvm.storage import in_words
+
+    checked_name(group_name)
+    if os.geteuid() != 0:
+        raise Failed("Error: LVM needs root: run this as root")
+    try:
+        echo(asyncio.run(accept_loss(group_name, accepted, _RUN) if accepted else repair(group_name, _RUN)))
+    except (Refusal, OSError) as error:
+        raise Failed(f"Error: {in_words(error)}") from None

@@ -7,15 +7,19 @@ volumes is whole, wherever a crash has come.
 
 from __future__ import annotations
 
+import asyncio
+import os
 from pathlib import Path
 
 from volstore.csi.serving import Refusal
 from volstore.plugins.lvm import devices, programs
 from volstore.plugins.lvm.changes import Changes, lvcreate_options
+from volstore.plugins.lvm.damage import LOST_TAG
 from volstore.plugins.lvm.declaration import REPLICATED_TAG
 from volstore.plugins.lvm.group import POOL, tag
 from volstore.plugins.lvm.space import size_in_words
 from volstore.plugins.replicated.names import CopyNames
+from volstore.protocol.lost_blocks import LOSS_MARK
 
 VOLUME_KEY = "volume"
 """The tag with this key has the ID of a copy's volume."""
@@ -29,6 +33,15 @@ def chunk_size(pool_size: int) -> int:
     while size * _MOST_CHUNKS < pool_size:
         size *= 2
     return size
+
+
+def write_loss(metadata: Path) -> None:
+    """Raises OSError."""
+    with metadata.open("r+b") as device:
+        device.seek(-len(LOSS_MARK), os.SEEK_END)
+        device.write(LOSS_MARK)
+        device.flush()
+        os.fsync(device.fileno())
 
 
 class CopyChanges(Changes):
@@ -85,6 +98,12 @@ class CopyChanges(Changes):
         for name, wanted in ((names.meta, self._meta_size(size)), (names.data, size)):
             if self.group.volumes[name].size < wanted:
                 await self._lvm("lvextend", f"--size={wanted}b", self.group.path(name))
+
+    async def pass_loss_on(self, names: CopyNames) -> None:
+        """Move the record of lost blocks from the copy's tag into its mark. The node agent then takes the copy for one
+        that went back in time, which only a whole resync or a person's choice makes current."""
+        await asyncio.to_thread(write_loss, self.device(names.meta))
+        await self._lvm("lvchange", f"--deltag={LOST_TAG}", self.group.path(names.data))
 
     async def remove_copy(self, names: CopyNames) -> None:
         """A device that DRBD has attached can't be deactivated, so a copy that is in use stays whole."""

@@ -9,7 +9,7 @@ from volstore.csi import threads
 from volstore.csi.requests import path_in, required
 from volstore.csi.serving import Answer, Refusal
 from volstore.linux.filesystem.files import sync_file_system
-from volstore.plugins.lvm import backups, devices, programs
+from volstore.plugins.lvm import backups, damage, devices, programs
 from volstore.plugins.lvm.group import BLOCK, COPY
 from volstore.plugins.replicated import mappings
 from volstore.plugins.replicated.changes import CopyChanges
@@ -40,6 +40,9 @@ class Copies:
 
         async def provide(changes: CopyChanges) -> dict[str, Any] | None:
             has_data, has_meta = (name in changes.group.volumes for name in names)
+            has_lost = has_data and damage.has_lost_blocks(changes.group.volumes[names.data])
+            if has_lost and not await _is_in_pool(changes, names):
+                has_data = has_lost = False
             if pool != settings.pool or not (has_meta if has_data else request.get("may_create")):
                 return None
             self._pool.check_not_full()
@@ -55,6 +58,8 @@ class Copies:
                 cure = self._pool.cure(f"add a disk with `vgextend {settings.group} DISK`")
                 raise Refusal(refusal.code, f"{refusal.text}: {cure}") from None
             await _check_readable(changes, names)
+            if has_lost:
+                await changes.pass_loss_on(names)
             return {"data_device": str(changes.device(names.data)), "meta_device": str(changes.device(names.meta))}
 
         if (provided := await self._pool.use(provide)) is None:
@@ -97,6 +102,15 @@ class Copies:
     async def remove_snapshots(self, request: dict[str, Any]) -> dict[str, Any]:
         await self._pool.use(backups.remove_all)
         return {}
+
+
+async def _is_in_pool(changes: CopyChanges, names: CopyNames) -> bool:
+    """A repair may drop a whole thin volume from the pool. LVM then still lists that volume, but can't activate it."""
+    try:
+        await _start(changes, names)
+    except programs.ProgramFailed:
+        return False
+    return True
 
 
 async def _start(changes: CopyChanges, names: CopyNames) -> None:

@@ -12,7 +12,7 @@ from volstore.csi import threads
 from volstore.csi.serving import Refusal
 from volstore.linux.devices import block_devices
 from volstore.plugins.lvm import devices, programs
-from volstore.plugins.lvm.group import COPY, POOL, kind_of
+from volstore.plugins.lvm.group import COPY, kind_of
 
 READ_SECONDS = 30.0
 """A disk that takes longer for one block counts as failed."""
@@ -42,17 +42,12 @@ def _is_used_up(blocks: str) -> bool:
     return used == total
 
 
-def _of_pool(group_name: str, *endings: str) -> list[Path]:
-    pool = devices.device_of(group_name, POOL)
-    return [device for ending in endings if devices.is_active(device := Path(f"{pool}{ending}"))]
-
-
 async def status_of(group_name: str) -> Status | None:
     """Return None if the pool isn't active. LVM adds the device "-tpool" only with the pool's first volume."""
     # A disk that has returned may be a new device, while the pool still leads to the old one.
-    if not await are_readable(_of_pool(group_name, "_tmeta", "_tdata")):
+    if not await are_readable(devices.of_pool(group_name, "_tmeta", "_tdata")):
         return Status("", is_broken=True)
-    if not (found := _of_pool(group_name, "-tpool", "")):
+    if not (found := devices.of_pool(group_name, "-tpool", "")):
         return None
     # Without --noflush the pool commits, and only then does a full pool notice that blocks were freed.
     return parse_status(await programs.run("dmsetup", "status", found[0].name))
@@ -86,7 +81,7 @@ async def take_down(group_name: str, lock: int, *, force: bool) -> None:
                 return
             await programs.run("dmsetup", "wipe_table", "--noflush", "--nolockfs", device.name, lock=lock)
     with suppress(*([] if force else [Refusal])):  # The next look at the pool tries again.
-        for device in _of_pool(group_name, "", "-tpool", "_tdata", "_tmeta"):
+        for device in devices.of_pool(group_name, *devices.POOL_ENDINGS):
             await devices.deactivate(device, lock)
 
 

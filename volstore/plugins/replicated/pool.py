@@ -15,11 +15,10 @@ from typing import TypeVar
 
 from volstore.csi.serving import Refusal
 from volstore.linux.filesystem.lock_files import locked
-from volstore.plugins.lvm import declaration, devices
+from volstore.plugins.lvm import damage, declaration, devices
 from volstore.plugins.lvm.group import POOL, Group
 from volstore.plugins.lvm.locks import Locks
 from volstore.plugins.lvm.reading import Reader
-from volstore.plugins.lvm.space import pool_repair
 from volstore.plugins.lvm.storage import in_words
 from volstore.plugins.replicated import mappings, pool_file
 from volstore.plugins.replicated.changes import CopyChanges
@@ -126,20 +125,19 @@ class Pool:
         before, self._status = self._status, await mappings.status_of(name)
         if self._group and self._status == before and time.monotonic() - self._read_at < READ_AGAIN_SECONDS:
             return self._group
-        group = await self._find(lock)
+        damage.check_not_in_repair(group := await self._find(lock))
         if self._status is not None and not self._status.is_broken:
             return group
-        repair = f"if its disk works, {pool_repair(group, 'volstore-replicated')}"
         try:
             if self._status is not None:
                 await mappings.take_down(name, lock, force=True)
             await devices.activate(group, POOL, lock)  # LVM runs thin_check first.
         except Refusal as refusal:
-            raise Refusal(refusal.code, f"the thin pool doesn't start ({refusal.text}): {repair}") from None
+            raise damage.start_refusal(group, refusal) from None
         self._status = await mappings.status_of(name)
         if self._status is None or self._status.is_broken:
             await mappings.take_down(name, lock, force=False)
-            raise Refusal("FAILED_PRECONDITION", f"the thin pool fails as soon as it has started: {repair}")
+            raise damage.start_refusal(group, Refusal("FAILED_PRECONDITION", "it fails as soon as it has started"))
         return await self._read()
 
     async def _find(self, lock: int) -> Group:

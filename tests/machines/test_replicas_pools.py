@@ -1,0 +1,114 @@
+"""A thin pool's metadata is damaged while its host is down, and a person types what health prints."""
+
+import re
+
+from tests.machines import thin_damage
+from tests.machines.pools import FILE, PoolFile
+from tests.machines.replicas import LVM, VOLUME
+
+PLUGIN = "volstore-replicated"
+
+
+def damage(replicas, host, part):
+    """The host shuts down in order, so its node agent notes that its copies are whole."""
+    replicas.on(host, f"systemctl disable --no-reload {PLUGIN}")
+    host.reboot()
+    if isinstance(host.pool, PoolFile):
+        replicas.on(host, f"losetup --find --direct-io=on {FILE}; udevadm settle")
+    replicas.on(host, f"{thin_damage.command(host.pool.group, part)}; systemctl enable --now {PLUGIN}")
+
+
+def printed(replicas, words):
+    """Waits until health prints commands with these words, and returns them. No command may be cut off."""
+
+    def commands():
+        lines = replicas.problems().splitlines()
+        assert not [line for line in lines if line.count("`") % 2]
+        return sorted({command for line in lines for command in re.findall("`(.*?)`", line) if words in command})
+
+    return replicas.until(commands, f"health prints {words}")
+
+
+def give_up_pool(replicas, host, refusal):
+    replicas.on(host, re.search("`(lvremove .*?)`", refusal)[1])
+    replicas.on(host, printed(replicas, f"setup node --replicated {host.pool.option}")[0])
+    volumes = [volume["ID"] for volume in replicas.cluster.api("GET", "/v1/volumes?type=csi")]
+    faults = lambda: {replicas.copies(volume)[host.name]["Fault"] for volume in volumes}  # noqa: E731
+    replicas.until(lambda: faults() == {"disk-lost"}, "the copies are missing from the new pool")
+    for command in printed(replicas, "copy replace"):
+        replicas.hub(command)
+
+
+def test_a_copy_that_has_lost_a_leaf_is_filled_anew_beside_the_metadata_of_an_earlier_repair(replicas):
+    """Debian 13's repair fails unless it finds an older tree without that leaf. The pool is then given up."""
+    a, b = hosts = replicas.with_holder("a")
+    volume = replicas.create("leaf", hosts)
+    file = f"/srv/{volume}/large"
+    replicas.on(a, f"volstore mount {volume} /srv/{volume}")
+    written = replicas.on(a, f"head -c 32M /dev/urandom | tee {file} | md5sum; sync -f {file}")
+    replicas.on(a, f"volstore unmount {volume}")
+    empty = '<superblock uuid="" time="0" transaction="0" data_block_size="128" nr_data_blocks="8"></superblock>'
+    b.write("/run/empty.xml", empty)
+    replicas.on(b, f"lvcreate {LVM} -y -L 4M -n earlier vg0; thin_restore -i /run/empty.xml -o /dev/vg0/earlier")
+    replicas.on(b, f"lvrename {LVM} vg0 earlier volstore-pool_meta0")
+    damage(replicas, b, "a leaf")
+    (repair,) = printed(replicas, "repair-pool")
+    replicas.link_between(up=False)  # The record of the loss must outlast a reboot.
+    if (ended := b.run(repair)).returncode:
+        give_up_pool(replicas, b, ended.stdout)
+    else:
+        assert "blocks may be lost" in ended.stdout
+        assert {"volstore-pool_meta0", "volstore-pool_meta1"} <= replicas.logical_volumes(b)
+    b.reboot()
+    assert replicas.copies(volume)["b"]["State"] != "current"
+    replicas.link_between(up=True)
+    replicas.in_step(volume)
+    assert written in replicas.on(b, f"volstore mount {volume} /srv/{volume}; md5sum <{file}")
+    replicas.compare_bytes(b, a, volume)
+    replicas.on(b, f"volstore unmount {volume}")
+    replicas.destroy(volume)
+    replicas.compare_copies()
+
+
+def test_an_interrupted_repair_keeps_a_pool_file_stopped_across_a_reboot(replicas):
+    _, a = replicas.with_holder("b")
+    damage(replicas, a, "the list of volumes")
+    (repair,) = printed(replicas, "repair-pool")
+    a.write("/usr/local/sbin/thin_dump", '#!/bin/sh\nrm "$0"; kill -9 $PPID\n', "755")
+    assert a.run(repair).returncode != 0
+    assert "volstore-pool_meta0" in replicas.logical_volumes(a)
+    a.reboot()
+    replicas.until(lambda: replicas.on(a, f"losetup -j {FILE}"), "the plugin has found its file")
+    replicas.stays(lambda: "volstore--pool_tdata" not in replicas.on(a, "ls /dev/mapper"), "the pool is stopped")
+    replicas.until(lambda: "hasn't ended" in replicas.problems(), "health says that the repair hasn't ended")
+    assert "blocks may be lost" in replicas.on(a, printed(replicas, "repair-pool")[0])
+    replicas.compare_copies()
+    assert replicas.whole_resyncs(a)
+
+
+def test_a_pool_beyond_repair_is_given_up(replicas):
+    _, b = replicas.with_holder("a")
+    damage(replicas, b, "everything")
+    ended = b.run(printed(replicas, "repair-pool")[0])
+    assert (ended.returncode, "is unchanged" in ended.stdout) == (1, True), ended.stdout
+    give_up_pool(replicas, b, ended.stdout)
+    replicas.compare_copies()
+
+
+def test_the_only_current_copy_serves_after_a_loss_only_if_a_person_chooses_it(replicas):
+    """This comes last, because it may lose data. Debian 12's repair leaves nothing of b's copy, so a's is chosen."""
+    b, a = replicas.with_holder("b")
+    before = set(replicas.records())
+    replicas.link_between(up=False)
+    replicas.goes_on_alone(b)
+    damage(replicas, b, "the list of volumes")
+    replicas.on(b, printed(replicas, "repair-pool")[0])
+    b.reboot()
+    replicas.link_between(up=True)
+    replicas.until(lambda: replicas.copies()["b"]["Cause"] in ("old", "disk-lost"), "b has looked at its copy")
+    replicas.stays(lambda: "Primary" not in (replicas.drbd(a).role, replicas.drbd(b).role), "no copy serves")
+    replicas.accepted_losses |= set(replicas.records()) - before
+    use = printed(replicas, f"copy use -- {VOLUME}")[-1]
+    assert "zeros" in replicas.cluster.run(use).stdout or use.endswith(" a")
+    replicas.hub(use.replace(" -- ", " --accept-loss -- "))
+    replicas.compare_copies()
