@@ -1,7 +1,6 @@
 """The guide's PostgreSQL on three hosts loses no commit at a fault, and returns to two current copies by itself."""
 
 import shutil
-import time
 
 import pytest
 
@@ -59,25 +58,14 @@ def test_the_holder_is_cut_off_while_the_third_host_is_paused(three):
     three.settle()
 
 
-def test_all_hosts_lose_power_while_the_holder_serves_without_its_disk(three):
-    """After the boot, the holder's disk works again, and looks whole. Only the standby's copy has the last commits.
-
-    DRBD confirms a flush of such a holder at once, and the standby carries the flush out before it takes the next
-    write. So every commit that another commit follows must survive, and only the very last commit may be lost.
-    """
-    holder, _ = three.settle()
-    three.on(three.hosts["c"], "volstore operator failover pause")  # Otherwise the service is handed over.
-    try:
-        holder.pool.fail()
-        three.until(lambda: "ds:Diskless/" in three.on(holder, "cat /proc/drbd"), "DRBD has detached the disk")
-        three.commits()
-        at_once(*(host.power_cut for host in three.hosts.values()))
-        cut = time.time_ns()
-        at_once(*(host.boot for host in three.hosts.values()))
-        three.give_up_last_commit(before=cut)
-        three.settle()
-    finally:
-        three.on(three.hosts["c"], "volstore operator failover resume --yes")
+def test_all_hosts_lose_power_after_the_holder_has_lost_its_disk(three):
+    """After the boot, the holder's disk works again, and looks whole. Only the standby's copy has the last commits."""
+    holder, standby = three.settle()
+    holder.pool.fail()
+    three.serves(standby)
+    at_once(*(host.power_cut for host in three.hosts.values()))
+    at_once(*(host.boot for host in three.hosts.values()))
+    three.settle()
 
 
 def test_a_restore_is_rehearsed(three):

@@ -129,12 +129,9 @@ def test_the_other_disk_hangs(replicas):
 
 def test_the_holders_disk_fails_and_then_the_link(replicas):
     old, new = replicas.settle()
-    replicas.hub("volstore operator failover pause")  # Otherwise the service is handed over.
     old.pool.fail()
-    replicas.until(lambda: replicas.drbd(old).disk == "Diskless", "DRBD has detached the disk")
-    replicas.serves(old)
+    replicas.until(lambda: replicas.drbd(old).disk != "UpToDate", "DRBD has detached the disk")
     replicas.link_between(up=False)
-    replicas.hub("volstore operator failover resume --yes")
     replicas.serves(new)
     replicas.gives_up(old)
     replicas.link_between(up=True)

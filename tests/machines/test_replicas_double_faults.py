@@ -87,17 +87,14 @@ def test_both_disks_fail_under_the_writer_and_return(replicas):
 
 def test_a_holder_does_not_go_back_to_its_old_disk_while_the_copy_with_the_newest_writes_is_off(replicas):
     holder, other = replicas.settle()
-    replicas.hub("volstore operator failover pause")  # Otherwise the service is handed over.
     holder.pool.fail()
-    replicas.until(lambda: replicas.drbd(holder).disk == "Diskless", "DRBD has detached the disk")
-    replicas.serves(holder)
+    replicas.serves(other)
     other.power_cut()
     replicas.gives_up(holder)
     holder.pool.restore()
     replicas.until(lambda: replicas.drbd(holder).disk not in ("", "Diskless"), "the old disk is attached")
     replicas.stays(lambda: replicas.drbd(holder).role != "Primary", "the old disk isn't promoted", 10)
     assert "no usable copy" in replicas.problems()
-    replicas.hub("volstore operator failover resume --yes")
     other.boot()
     replicas.compare_copies()
 

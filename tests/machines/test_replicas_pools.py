@@ -1,4 +1,4 @@
-"""A thin pool's metadata is damaged while its host is down, and a person types what health prints."""
+"""A thin pool fails, or its metadata is damaged while its host is down, and a person types what health prints."""
 
 import re
 
@@ -7,6 +7,13 @@ from tests.machines.pools import FILE, PoolFile
 from tests.machines.replicas import LVM, VOLUME
 
 PLUGIN = "volstore-replicated"
+COMMITS = """import itertools, os, sys
+file = os.open(sys.argv[1], os.O_WRONLY)
+for number in itertools.count(1):
+    os.pwrite(file, b"%12d" % number, 0)
+    os.fdatasync(file)
+    print(number, flush=True)
+"""
 
 
 def damage(replicas, host, part):
@@ -37,6 +44,29 @@ def give_up_pool(replicas, host, refusal):
     replicas.until(lambda: faults() == {"disk-lost"}, "the copies are missing from the new pool")
     for command in printed(replicas, "copy replace"):
         replicas.hub(command)
+
+
+def test_a_plain_mount_stops_with_its_disk_and_keeps_every_commit_through_a_power_cut_of_the_other_host(replicas):
+    holder, other = hosts = replicas.settle()
+    volume = replicas.create("plain", hosts)
+    file, log = f"/srv/{volume}/count", f"/run/{volume}.log"
+    holder.write("/run/commits.py", COMMITS)
+    replicas.on(holder, f"volstore mount {volume} /srv/{volume}; echo 0 >{file}; sync -f {file}")
+    replicas.on(holder, f"python3 -IS /run/commits.py {file} >{log} 2>/dev/null &")
+    replicas.until(lambda: len(replicas.on(holder, f"cat {log}").split()) > 5, "the writer commits")
+    holder.pool.fail()
+    replicas.until(lambda: not replicas.succeeds(holder, "pgrep -f '^python3 -IS /run/commits'"), "it is killed")
+    replicas.until(lambda: f"is stopped on {holder.name}" in replicas.problems(), "health says that the volume stopped")
+    other.power_cut()
+    acknowledged = int(replicas.on(holder, f"tail -n 1 {log}"))
+    replicas.heal()
+    replicas.in_step(volume)
+    replicas.until(lambda: replicas.succeeds(holder, f"test -e {file}"), "the mount is back")
+    assert int(replicas.on(holder, f"cat {file}")) >= acknowledged
+    replicas.compare_bytes(holder, other, volume)
+    replicas.on(holder, f"volstore unmount {volume}")
+    replicas.destroy(volume)
+    replicas.compare_copies()
 
 
 def test_a_copy_that_has_lost_a_leaf_is_filled_anew_beside_the_metadata_of_an_earlier_repair(replicas):

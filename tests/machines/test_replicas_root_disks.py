@@ -30,8 +30,8 @@ def begin_large_file(replicas, holder):
 
 def advised_fence(replicas):
     """Other problems advise to switch the host off too, but only that of its replicated volumes offers a fence."""
-    advice = re.compile("switch that host off. If you can't switch it off, run `(.*?)`")
-    return replicas.until(lambda: advice.search(replicas.problems()), "health advises")[1]
+    found = re.search("switch that host off. If you can't switch it off, run `(.*?)`", replicas.problems())
+    return found and found[1]
 
 
 @pytest.mark.parametrize("role", ["standby", "holder"])
@@ -68,13 +68,16 @@ def test_without_the_reset_health_advises_and_a_fence_frees_the_volume(replicas,
     replicas.on(a, "systemctl stop volstore-reset")
     resets = a.resets()
     FAULTS[fault](a.root_disk)
-    fence = advised_fence(replicas)
-    assert replicas.drbd(b).connection == "Connected"
-    replicas.hub(fence)
+    # A node agent that sees its disk give errors may still give the volume up, with the programs in its memory.
+    has_left = lambda: fault == "dies" and replicas.drbd(b).role == "Primary"  # noqa: E731
+    if (fence := replicas.until(lambda: advised_fence(replicas) or has_left(), "health advises")) is not True:
+        assert fault == "dies" or replicas.drbd(b).connection == "Connected"
+        replicas.hub(fence)
     replicas.serves(b)
     assert a.resets() == resets
     a.boot()
-    replicas.until(lambda: not replicas.cluster.run("volstore node fence --off a").returncode, "the fence ends")
+    if fence is not True:
+        replicas.until(lambda: not replicas.cluster.run("volstore node fence --off a").returncode, "the fence ends")
     replicas.compare_copies()
 
 

@@ -100,3 +100,15 @@ def test_only_a_host_with_copies_is_told_to_reset_itself(name, value, notices):
     machine, usual = connected(), host(name)
     machine.done(replace(usual, node=replace(usual.node, attributes=usual.node.attributes | {RESETS: value})))
     assert [kind for kind, _ in said(machine)] == ["no-reset-on-failure"] * notices
+
+
+@pytest.mark.parametrize(
+    ("disk", "is_down", "keeps"), [("Diskless", False, True), ("UpToDate", False, False), ("Diskless", True, False)]
+)
+def test_a_frozen_holder_without_its_disk_keeps_the_volume_until_it_lets_go_or_is_down(disk, is_down, keeps):
+    machine = connected()
+    sees(machine, "a", disk=disk, frozen=True)
+    sees(machine, "b", disk="UpToDate")
+    if is_down:
+        machine.done(SetNodeStatus("a", "down"))
+    assert sick_hosts.keeps(machine.state, "a", machine.state.replicas.get(DISK)) == keeps

@@ -73,6 +73,14 @@ def holder_without_disk():
     return machine
 
 
+def stopped_without_disk():
+    machine = healthy()
+    ask(machine, "a", LET_GO, DETACHED)
+    sees(machine, "a", fault=replicas.DISK_FAILED, detail="Input/output error")
+    sees(machine, "b", disk="UpToDate")
+    return machine
+
+
 def unused_and_apart():
     """Only one host has noticed so far."""
     machine = connected(replicated())

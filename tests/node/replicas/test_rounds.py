@@ -219,12 +219,13 @@ async def test_an_owner_that_can_not_connect_serves_between_its_tries(start):
     assert ([await host.round() for _ in range(2)], host.state) == ([["connect"], []], SERVING)
 
 
-async def test_a_disk_that_worked_before_its_failure_does_not_end_the_service(start):
+async def test_a_primary_without_its_disk_disconnects_before_it_searches_for_its_users(start):
     host = start(OWNER, replace(PRIMARY, users=True))
-    host.rounds.backing.devices = "data", "metadata"
     await host.round()
     host.seen = replace(host.seen, disk=drbd.DISKLESS)
-    assert await host.round() == ["ask detached", "ProvideCopy"]
+    host.after["disconnect --force=yes"] = replace(host.seen, connection=drbd.STANDALONE, frozen=True)
+    assert await host.round() == ["disconnect --force=yes", "ProvideCopy"]
+    assert await host.round() == [SEARCH, "kill"]
 
 
 @pytest.mark.parametrize(

@@ -7,6 +7,8 @@ from tests.simulation.replicas.mistakes import MISTAKES, making
 from tests.simulation.replicas.search import STUCK, Counterexample, search
 from tests.simulation.replicas.world import Model
 from volstore.core.replicas.requests import RULES
+from volstore.node.replicas import steps
+from volstore.node.replicas.drbd import DISKLESS
 from volstore.node.replicas.steps import Do
 from volstore.protocol.replicas import FORMATTED, WENT_BACK
 
@@ -60,6 +62,19 @@ def test_a_primary_that_loses_the_only_up_to_date_disk_is_beyond_the_promises():
     assert not search(Model(), ["a has its disk fail"]).only_disk_failed
     trace = search(Model(), ["a loses the link", "a has its disk fail"]).only_disk_failed
     assert any(line.startswith("a has its disk fail") for line in trace)
+
+
+def test_rule_19_a_primary_without_a_disk_takes_no_step_but_to_give_up(monkeypatch):
+    taken, decide = set(), steps.next_step
+
+    def noted(orders, seen, granted):
+        step = decide(orders, seen, granted)
+        taken.update([step] if seen.primary and seen.disk == DISKLESS else [])
+        return step
+
+    monkeypatch.setattr(steps, "next_step", noted)
+    search(Model(), ["a has its disk fail"])
+    assert taken == {Do.DISCONNECT, Do.KILL, Do.RESUME, Do.DOWN}
 
 
 def _after(model, world, me, fault):

@@ -97,7 +97,7 @@ def obstacle(state: State, volume: Volume, node_id: str) -> str:
     if not row.pair.is_on(node_id):
         return f"its node has no copy of volume {volume.id}, whose copies are on {_hosts(state, row)}"
     own, _ = row.pair.sides(node_id)
-    if row.pair.owner == own.id:  # An owner whose disk has failed serves from the other copy.
+    if row.pair.owner == own.id:  # An owner whose disk has failed lets go, or with 0.7 serves from the other copy.
         return ""
     why = damage(state, own) or {CURRENT: "", BEHIND: "is behind"}.get(own.state, "isn't current yet")
     return why and f"its copy of volume {volume.id} {why}{port_hint(state, row)}"

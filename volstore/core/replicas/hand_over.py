@@ -1,7 +1,7 @@
 """Moves a service away from a holder that has lost its disk.
 
-Such a holder can serve from the other copy. But DRBD then doesn't wait for every flush of the only disk, so a power cut
-could lose synced writes, and a broken link would kill the service.
+A node agent of 0.7 goes on serving from the other copy, although DRBD then doesn't wait for every flush of the only
+disk. A later node agent gives the volume up, and its service leaves through the queue of standbys.
 """
 
 from __future__ import annotations

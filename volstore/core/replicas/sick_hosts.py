@@ -71,12 +71,14 @@ def _kept_by(state: State, node_id: str) -> list[ReplicatedDisk]:
 
 
 def keeps(state: State, node_id: str, row: ReplicatedDisk) -> bool:
-    """Whether the node is the disk's owner, while the other copy is connected and could serve."""
+    """Whether the node is the disk's owner, while the other copy could serve. That copy is connected, unless the owner
+    has disconnected for the lack of its disk, and hasn't managed to let go."""
     host, (own, other) = state.attachments.host(node_id), row.pair.sides(node_id)
     if host is None or host.fenced or row.pair.owner != own.id:
         return False
-    seen = state.replicas.seen(other)
-    return seen is not None and seen.connected and not access.weakness(state, row, other)
+    ours, seen = state.replicas.seen(own), state.replicas.seen(other)
+    is_stuck = ours is not None and ours.frozen and ours.disk == "Diskless" and not access.is_gone(state, node_id)
+    return seen is not None and (seen.connected or is_stuck) and not access.weakness(state, row, other)
 
 
 def _why_sick(state: State, storages: Sequence[Storage], row: ReplicatedDisk, node_id: str) -> str:

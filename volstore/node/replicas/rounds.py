@@ -356,6 +356,8 @@ class Rounds:
         if not seen.primary:
             self.backing.forget_format()  # The other host may begin to format the disk anew.
         awaits_handler = self._awaits_handler(seen)
+        if steps.must_freeze(seen):
+            return await self._do(Do.DISCONNECT, note)
         if steps.must_give_up(orders, seen):
             seen = await self._with_users(note, seen)
         elif note.link != link_of(replica, note.link) and seen.connection not in (drbd.DOWN, drbd.STANDALONE):

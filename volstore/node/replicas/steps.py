@@ -81,16 +81,20 @@ def _before_resync(orders: Orders, seen: Seen, granted: str) -> Step:
 
 
 def must_give_up(orders: Orders, seen: Seen) -> bool:
-    """A primary whose disk has failed serves from the other copy while that is current and connected. It gives up when
-    its own disk works again, so that it is never the target of a resync while it has users."""
-    own, other = orders.pair.sides(orders.node_id)
-    if not seen.primary or orders.pair.owner != own.id or seen.went_back:
-        return seen.primary
-    return seen.disk != UP_TO_DATE and (seen.disk_works or seen.peer_disk != UP_TO_DATE or other.state != CURRENT)
+    """A primary doesn't serve from the other copy, because DRBD wouldn't wait for that disk's flushes (rule 19)."""
+    own, _ = orders.pair.sides(orders.node_id)
+    return seen.primary and (orders.pair.owner != own.id or seen.went_back or seen.disk != UP_TO_DATE)
+
+
+def must_freeze(seen: Seen) -> bool:
+    """A primary without its disk freezes when it disconnects, which is quicker than the search for its users."""
+    return seen.primary and seen.disk == DISKLESS and seen.connection != drbd.STANDALONE
 
 
 def give_up(seen: Seen) -> Do:
     """Thawing reports success for the writes that reached the local disk, so nobody may be left to hear that."""
+    if must_freeze(seen):
+        return Do.DISCONNECT
     if seen.users:
         return Do.KILL
     if seen.connection != drbd.STANDALONE:
@@ -106,7 +110,7 @@ def at_shutdown(seen: Seen) -> Do:
     """Users are killed only if they can't write anyway. To the other copy, that is like a power cut of this host."""
     if not seen.primary:
         return Do.DOWN
-    if seen.frozen or (seen.disk == DISKLESS and not seen.connected):
+    if seen.frozen or seen.disk == DISKLESS:
         return give_up(seen)
     return Do.WAIT if seen.users or seen.kernel_uses else Do.DEMOTE
 
@@ -125,8 +129,6 @@ def _as_primary(orders: Orders, seen: Seen, granted: str) -> Step:
             )
             return Do.CONNECT if may_connect else Ask(replicas.ALONE)
         return Do.AGREE if seen.handler else Do.RESUME  # Somebody may have killed the handler.
-    if seen.disk == DISKLESS and _hides_failed_disk(orders):
-        return Ask(replicas.DETACHED)
     if seen.connection == drbd.CONNECTED and not seen.barred:
         return Do.BAR
     if (step := _keep_in_touch(orders, seen)) is not None:
@@ -236,7 +238,7 @@ def _has_parted(seen: Seen) -> bool:
 def why_closed(orders: Orders, seen: Seen) -> str:
     """Say why a copy that isn't a wanted primary can't be mounted."""
     _, other = orders.pair.sides(orders.node_id)
-    if seen.disk == DISKLESS and not seen.primary:
+    if seen.disk == DISKLESS:
         return "its copy on this host hasn't started, or its disk has failed"
     if seen.catches_up:
         return "its copy on this host is catching up"

@@ -1,6 +1,6 @@
 """The calls that work on a DRBD device: CSI's node service, and `FormatDisk`.
 
-None of them runs LVM or needs this host's disk, so a failover is quick, and a primary without its disk keeps serving.
+None of them runs LVM or needs this host's disk, so a failover is quick, and a volume can leave a failed disk.
 A frozen device holds its reads and writes for any time, so they happen only in programs and in threads of their own.
 """
 

@@ -31,7 +31,7 @@ def answers(settings: Settings, node_id: str, node_socket: Path) -> dict[str, An
         return plugin_info(NAME, replace(own, thin_copies=await pool.allow_discards(), storage=settings.option()))
 
     async def probe(request: dict[str, Any]) -> dict[str, Any]:
-        """The plugin is healthy without its disk, because a primary then serves from the other host's copy."""
+        """The plugin is healthy without its disk, because volumes must still be unmounted, and the copies report it."""
         return {"ready": {"value": True}}
 
     return {
