@@ -219,10 +219,6 @@ class ThreeHosts:
         self.commits()
         self._given_up |= self.committed() - saved
 
-    def give_up_last_commit(self, before):
-        """`before` is a time in nanoseconds, as the numbers of the commits are."""
-        self._given_up.add(max((number for number in self.committed() if int(number) < before), key=int))
-
     def has_address(self, host):
         return f"{ADDRESS}/" in self.on(host, "ip -o address")
 

@@ -63,7 +63,7 @@ def shutdown(site, service, random):
 
 
 def failed_disk(site, service, random):
-    """The manual names a power cut before the hand-over as a limit, so this waits for the hand-over."""
+    """The manual names a power cut in the moment after the failure as a limit, so this waits for the move."""
     host = random.choice(site.roles(service))
     _without(site, host, host.pool.fail)
     _is_named(site, f"the copy on {host.name} is away")
