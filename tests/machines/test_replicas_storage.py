@@ -130,6 +130,10 @@ def test_a_comparison_finds_a_rotten_block_and_a_person_chooses_the_copy_that_is
     rot = f"dd if=/dev/urandom of={below(replicas, standby, 'copy')} bs=4k seek=16000 count=2 oflag=direct"
     replicas.on(standby, rot)
     assert compared(replicas)["DifferingBytes"] == 8192
+    saved = "cat /var/lib/volstore/node/replicas/differences_*/{65536000,65540096} | md5sum"
+    for host in (holder, standby):
+        own = replicas.on(host, f"dd if={below(replicas, host, 'copy')} bs=4k skip=16000 count=2 iflag=direct | md5sum")
+        replicas.until(lambda host=host, own=own: host.run(saved).stdout in own, f"{host.name} has saved its version")
     replicas.hub(cures(replicas, f"To keep the data of {holder.name}")[0])
     replicas.compare_copies()
     assert ("differ" in replicas.problems(), replicas.writes(holder)) == (False, run)

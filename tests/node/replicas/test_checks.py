@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.node.replicas.scripted import LONE, MINOR, STANDBY, STOPPED, ScriptedHost, orders, replica
-from volstore.node.replicas import checks, drbd
+from volstore.node.replicas import checks, differences, drbd
 from volstore.node.replicas.comparing import Comparer
 from volstore.node.replicas.probes import Counters
 from volstore.node.work import RegistryUnavailable
@@ -22,6 +22,11 @@ class CheckedHost(ScriptedHost):
         monkeypatch.setattr(checks, "RETRY_SECONDS", 0)
         monkeypatch.setattr(Comparer, "read_through", self.read_through)
         monkeypatch.setattr(Comparer, "differing_bytes", self.differing_bytes)
+        self.savings = []
+        monkeypatch.setattr(differences, "save", self.save)
+
+    async def save(self, probes, minor, folder, is_running):
+        self.savings.append(is_running)
 
     async def read_through(self, minor):
         self._did("read")
@@ -144,3 +149,12 @@ async def test_what_was_read_before_the_disk_failed_proves_nothing(host, monkeyp
     await host.ticks(CheckOrders())
     assert (host.rounds.resyncs.must_read, len(reads)) == (True, 1 + is_attached_again)
     await host.checks._tasks.stop()
+
+
+async def test_the_host_that_does_not_compare_saves_differences_too_for_as_long_as_the_comparison_runs(host):
+    for comparison, running in ((0, []), (5, [True]), (5, [True]), (0, [False]), (6, [False, True])):
+        await host.ticks(CheckOrders(comparison=comparison))
+        assert [is_running() for is_running in host.savings] == running
+    host.seen = STOPPED
+    await host.ticks(CheckOrders(comparison=6))
+    assert not host.savings[-1]()

@@ -542,7 +542,10 @@ async def test_a_retired_copy_is_stopped_first_and_erased_only_on_the_servers_wo
     assert [await host.round() for _ in range(3)] == [["flush", "down"], [], []]
     assert (host.rounds.is_erased, KEY in host.pairs.pairs) == (False, True)
     host.rounds.tell(replace(RETIRED, erase=True))
+    (saved := host.pairs.differences_of("own")).mkdir()
+    (saved / "4096").touch()
     assert [await host.round() for _ in range(2)] == [["RemoveCopy"], []]
+    assert not saved.exists()
     assert (host.rounds.is_erased, KEY in host.pairs.pairs) == (True, has_successor)
 
 

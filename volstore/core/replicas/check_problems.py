@@ -47,7 +47,8 @@ def of_one(state: State, volume: Volume) -> Iterator[Problem]:
         )
         text = (
             f"the copies of volume {label(key)} differ in at least {bytes_text(size)}. Only the service's own check of "
-            f"its data can tell which copy is right. {'. '.join(ways)}"
+            "its data can tell which copy is right. The next resync overwrites one version, so each host saves its "
+            f'own: see "Comparisons and bad sectors" in docs/setups/copies.md. {". ".join(ways)}'
         )
         yield Problem(DIFFERENT, text, "", "", *key)
     if found.failure:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from volstore.common.tasks import Supervisor
 from volstore.common.text import shortened
 from volstore.node.registry import Refused
-from volstore.node.replicas import drbd
+from volstore.node.replicas import differences, drbd
 from volstore.node.replicas.comparing import Comparer
 from volstore.node.replicas.probes import Counters
 from volstore.node.replicas.rounds import Rounds, Surroundings
@@ -31,6 +31,7 @@ log = structlog.get_logger()
 
 class _CopyChecks:
     def __init__(self, host: Surroundings, rounds: Rounds, tasks: Supervisor, orders: CheckOrders) -> None:
+        self._host = host
         self._rounds = rounds
         self._tasks = tasks
         self._comparer = Comparer(host.kernel, host.probes, rounds.verify)
@@ -54,17 +55,31 @@ class _CopyChecks:
 
     def follow(self, minor: int, orders: CheckOrders) -> None:
         """Run the job that is due, and no other."""
+        before = self._comparison
         self._comparison = 0 if orders.comparison == self._results.ended else orders.comparison
+        if self._comparison not in (0, before):
+            self._tasks.start(self._save_differences(minor, self._comparison))
         job = None
         if self._rounds.resyncs.must_read or self._comparer.bad_area or self._comparison not in (0, self._results.read):
             job = _READ, self._rounds.attaches  # What was read before the disk failed proves nothing.
         elif self._comparison and orders.verify:
             job = _VERIFY, self._comparison
         if job != self._job:
-            self.stop()
+            self._stop_job()
             self._job, self._task = job, self._tasks.start(self._run(minor, *job)) if job else None
 
     def stop(self) -> None:
+        self._comparison = 0
+        self._stop_job()
+
+    async def _save_differences(self, minor: int, comparison: int) -> None:
+        folder = self._host.pairs.differences_of(self._rounds.copy_id)
+        try:
+            await differences.save(self._host.probes, minor, folder, lambda: self._comparison == comparison)
+        except OSError as error:
+            log.warning("differences_not_saved", disk=self._rounds.key.external_id, reason=str(error))
+
+    def _stop_job(self) -> None:
         if self._task is not None:
             self._task.cancel()
         self._job = self._task = None

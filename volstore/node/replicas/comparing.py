@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager
 
 from volstore.common.retry import Backoff, Retry
@@ -24,6 +24,12 @@ CONFIRMATIONS, CONFIRM_SECONDS = 2, 20.0
 """A page that changed while it was being written may differ until Linux writes it again, which takes up to 35 s."""
 LOOK_SECONDS, LONGEST_PIECE_SECONDS = 0.5, 3600.0
 _DIFFERENCE = re.compile(r"Out of sync: start=(\d+), size=(\d+) ")
+
+
+def blocks_in(messages: str) -> Iterator[int]:
+    """The numbers of the blocks that the kernel's messages call different."""
+    for first, count in _DIFFERENCE.findall(messages):
+        yield from range(int(first) * 512 // BLOCK, (int(first) + int(count)) * 512 // BLOCK)
 
 
 @asynccontextmanager
@@ -84,9 +90,8 @@ class Comparer:
                 said = await self._await_end(minor, news)
         if "Online verify done" not in said:
             raise OSError("DRBD broke the comparison off")
-        sectors = ((int(first), int(first) + int(count)) for first, count in _DIFFERENCE.findall(said))
-        blocks = (block for first, after in sectors for block in range(first * 512 // BLOCK, after * 512 // BLOCK))
-        return {block for block in blocks if block * BLOCK < end}  # DRBD may go one block further (`make_ov_request`).
+        # DRBD may go one block further (`make_ov_request`).
+        return {block for block in blocks_in(said) if block * BLOCK < end}
 
     async def _await_end(self, minor: int, news: Callable[[], str]) -> str:
         said = ""

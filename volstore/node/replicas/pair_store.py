@@ -15,7 +15,7 @@ import structlog
 
 from volstore.common.private_files import replace_private
 from volstore.node.reconcile.paths import VolumeKey
-from volstore.protocol.replicas import Pair
+from volstore.protocol.replicas import Pair, name_ending
 
 VERSION = 1
 _SLOT = 8192
@@ -93,6 +93,10 @@ class PairStore:
     def remove(self, key: VolumeKey) -> None:
         self._path(key).unlink(missing_ok=True)
         del self.pairs[key], self._stored[key]
+
+    def differences_of(self, copy_id: str) -> Path:
+        """The folder for a copy's saved blocks (differences.py). Its name ends like the copy's logical volumes."""
+        return self._directory / f"differences_{name_ending(copy_id)}"
 
     def _path(self, key: VolumeKey) -> Path:
         return self._directory / f"{key.hash}.pair"

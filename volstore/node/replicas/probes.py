@@ -14,6 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from volstore.linux.devices import block_devices
+from volstore.linux.filesystem.files import sync_file_system
 from volstore.linux.process import children
 from volstore.node.replicas import marks
 from volstore.protocol.copy_checks import BadArea
@@ -113,6 +114,24 @@ class Probes:
 
         found = await children.ask_child(read, timeout_seconds=PIECE_SECONDS, about=data)
         return BadArea(data, int(found) // chunk * chunk, chunk) if found else None
+
+    async def save_blocks(self, minor: int, offsets: Sequence[int], folder: Path, most: int) -> int:
+        """Copy the blocks at these bytes into files that are named by the bytes, until the folder has `most` files.
+        Return for how many more files it has room."""
+        data, _ = _below(minor, "copy")
+
+        def save() -> bytes:
+            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            room, disk = max(0, most - len(list(folder.iterdir()))), os.open(data, os.O_RDONLY | os.O_DIRECT)
+            with mmap.mmap(-1, _BLOCK) as block:
+                for offset in offsets[:room]:
+                    os.preadv(disk, [block], offset)
+                    (file := folder / str(offset)).touch(mode=0o600)
+                    file.write_bytes(block)
+            sync_file_system(folder)
+            return b"%d" % (room - len(offsets))
+
+        return int(await children.ask_child(save, timeout_seconds=PIECE_SECONDS, about=data))
 
     @contextmanager
     def messages(self, minor: int) -> Iterator[Callable[[], str]]:

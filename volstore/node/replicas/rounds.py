@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import shutil
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
@@ -532,6 +533,8 @@ class Rounds:
                 return await self._do(Do.DOWN, note)
             await self._free_number()
         if self.backing.is_removed:
+            if (saved := self._host.pairs.differences_of(self.copy_id)).exists():
+                shutil.rmtree(saved)
             if self._stored_copy() is not None:
                 self._host.pairs.remove(self.key)
             self.is_erased = True
