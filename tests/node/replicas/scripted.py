@@ -92,6 +92,12 @@ class ScriptedHost:
         answer = replace(asked.orders, pair=replace(pair, epoch=pair.epoch + 1 + self.later))
         return Granted(epoch=pair.epoch + 1, replica=replace(asked, orders=answer))
 
+    async def report_checks(self, checks):
+        self._did("report mark", str(checks[0].mark))
+        if self.silence is not None:
+            raise RegistryUnavailable("no server answers")
+        return {"own": checks[0].mark}
+
     async def recall(self, asked, pair):
         self._did("recall", str(pair.epoch))
 

@@ -1,6 +1,7 @@
 """The node agents' real rounds keep the protocol's promises."""
 
 import asyncio
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
@@ -44,9 +45,16 @@ def test_the_simulation_notices_a_thaw_without_a_search_for_users(tmp_path, monk
     async def nobody(self, note, seen):
         return seen
 
+    async def story(simulation):
+        simulation.cut_link()
+        # A holder that noticed the break only after the takeover could have lost its users by then.
+        holder = next(computer for computer in simulation.computers if computer.host.primary)
+        holder.change(lambda host, peer, linked: (drbd.lose_connection(host), peer, False))
+        await cut_off_holder(simulation)
+
     monkeypatch.setattr(Rounds, "_with_users", nobody)
     with pytest.raises(drbd.Violation):
-        Simulation(0, tmp_path).play(cut_off_holder)
+        Simulation(0, tmp_path).play(story)
 
 
 def test_a_copy_is_stopped_and_erased_only_on_the_servers_word(tmp_path):
@@ -210,5 +218,25 @@ def test_a_copy_whose_pool_loses_blocks_after_an_orderly_shutdown_is_filled_anew
         damaged.change(lambda host, peer, linked: (replace(host, whole=False, went_back=drbd.KNOWN), peer, linked))
         await simulation.becomes_well()
         assert damaged.host.whole
+
+    Simulation(0, tmp_path).play(story)
+
+
+@pytest.mark.parametrize("is_holder", [True, False])
+def test_the_image_of_a_host_that_was_off_is_noticed_before_any_write_has_raised_its_mark(tmp_path, is_holder):
+    async def story(simulation):
+        old = next(computer for computer in simulation.computers if computer.host.primary == is_holder)
+        old.raise_marks = AsyncMock(return_value=["it is too early"])
+        await asyncio.sleep(20)
+        old.change(drbd.kill)
+        await old.restart(boots=True, in_order=True)
+        image = old.mark
+        await simulation.becomes_well()
+        await crash(old)
+        old.mark = image
+        old.change(lambda host, peer, linked: (replace(host, whole=False, went_back=drbd.KNOWN), peer, linked))
+        old.start_agent()
+        await simulation.becomes_well()
+        assert old.host.whole
 
     Simulation(0, tmp_path).play(story)

@@ -160,3 +160,21 @@ async def test_a_copy_that_has_lost_blocks_is_reset_although_it_left_in_order_an
     host.pairs.note_holes(scripted.KEY, possible=False)
     host.mark = -1
     assert (await deeds(host, 4))[1:] == ["read mark", "ask went-back", "new UUIDs", "write mark"]
+
+
+async def test_a_disk_is_attached_only_after_the_servers_have_heard_a_mark_that_no_image_has(tmp_path):
+    host = marked(tmp_path, orders(CURRENT, BEHIND), scripted.STOPPED, on_disk=8)
+    await deeds(host, 3)
+    host.silence = 0
+    with pytest.raises(RegistryUnavailable):
+        await host.round()
+    assert host.deeds == ["write mark", "report mark 9"]
+    host.silence = None
+    assert await deeds(host, 2) == [
+        "ask detached",
+        "write mark",
+        "report mark 10",
+        "use handler",
+        "full sync",
+        "attach",
+    ]

@@ -33,6 +33,7 @@ OWNER, IDLE = orders(owner="own"), orders(wanted=False)
 OUSTED = orders(UNPROVEN, owner="other", ousted="own")
 DOUBTED = replace(orders(epoch=1, owner="own"), doubted_since=5)
 RETIRED = RetiredCopy(plugin_id=KEY.plugin_id, external_id=KEY.external_id, copy_id="own")
+MARKING = "write mark", "report mark 1"
 SEARCH = "search while closed"
 
 
@@ -417,14 +418,18 @@ async def test_a_copy_that_may_have_writes_is_never_made_anew(start, state, blan
 async def test_a_disk_is_attached_after_a_grant_and_with_our_handler(start, holes):
     host = without_holes(start(orders(UNPROVEN), STOPPED))
     host.pairs.note_holes(KEY, possible=holes)
-    attaching = ["use handler", *["full sync"] * holes, "attach"]
+    attaching = [*MARKING, "use handler", *["full sync"] * holes, "attach"]
     assert [await host.round() for _ in range(4)] == [["ProvideCopy"], ["read mark"], ["ask detached"], attaching]
     assert host.pairs.may_have_holes(KEY)
 
 
 async def test_a_copy_that_was_detached_in_order_starts_without_saying_detached(start):
     host = without_holes(start(orders(wanted=False), STOPPED))
-    assert [await host.round() for _ in range(4)][1:] == [["read mark"], ["ask let-go"], ["use handler", "attach"]]
+    assert [await host.round() for _ in range(4)][1:] == [
+        ["read mark"],
+        ["ask let-go"],
+        [*MARKING, "use handler", "attach"],
+    ]
     assert not host.pairs.left_in_order(KEY)
 
 
@@ -481,7 +486,11 @@ async def test_a_disk_that_was_given_up_has_no_holes_until_it_fails(start):
     for _ in range(2):
         await host.round()
     host.rounds.tell(replica(orders(UNPROVEN)))
-    assert [await host.round() for _ in range(3)] == [["read mark"], ["ask detached"], ["use handler", "attach"]]
+    assert [await host.round() for _ in range(3)] == [
+        ["read mark"],
+        ["ask detached"],
+        [*MARKING, "use handler", "attach"],
+    ]
     host.rounds.disk_gives_errors = True
     assert await host.round() == ["detach --force=yes"]
     await host.round()

@@ -69,7 +69,8 @@ def test_the_disks_of_a_running_host_need_no_mark(host):
 @pytest.mark.parametrize("host", "ab")
 @pytest.mark.parametrize("image", [images.SWITCHED_OFF, images.MEMORY])
 def test_any_other_image_passes_for_current_if_its_mark_does_not_tell(host, image):
-    """The manual has this limit."""
+    """The manual has this limit. A host that was off raises its mark before its next attach, so its image passes only
+    if the servers have forgotten that mark."""
     with pytest.raises(Counterexample, match=LOST):
         search(ModelWithFreshImages(image), [f"{host} {BACK}"], healing=False)
 

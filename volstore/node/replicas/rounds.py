@@ -38,6 +38,7 @@ from volstore.node.replicas.steps import Ask, Do
 from volstore.node.replicas.users import DeviceUsers
 from volstore.node.work import RegistryUnavailable
 from volstore.protocol import replicas
+from volstore.protocol.copy_checks import CopyCheck
 from volstore.protocol.replica_notes import BLANK, CLOSED, SERVING, Note
 from volstore.protocol.replicas import Replica, RetiredCopy
 
@@ -326,6 +327,19 @@ class Rounds:
         self.backing.devices = devices  # After an error, the plugin must look at the disk again.
         return True
 
+    async def _outdate_images(self, replica: Replica) -> None:
+        """Raise the mark before an attach, and tell the servers. An image from before this moment is then too old as
+        soon as the copy can get a write."""
+        devices, self.backing.devices, known = self.backing.devices, None, self.mark.known
+        assert devices is not None
+        mark = await self._host.probes.write_mark(devices[1], self.copy_id, (self.mark.found or 0) + 1)
+        self.mark.find(mark, known)
+        self.backing.devices = devices  # After an error, the plugin must look at the disk again.
+        last = replica.checks  # A report replaces all that the servers know of the copy's storage.
+        check = CopyCheck(copy_id=self.copy_id, mark=mark, bad_area=last.bad_area, disk_failed=last.disk_failed)
+        await self._host.arbiter.report_checks([check])
+        self.mark.hear(mark)
+
     async def _with_users(self, note: Note, seen: Seen) -> Seen:
         """Close the disk first, so that no user can arrive after the search."""
         self.change_note(state=CLOSED, why="this host is giving the volume up")
@@ -377,6 +391,8 @@ class Rounds:
             step = steps.next_step(orders, replace(seen, connection=drbd.CONNECTING))
         if step is Do.DETACH:
             self._gave_up_disk = True
+        if step is Do.ATTACH and not orders.pair.blank:
+            await self._outdate_images(replica)
         if step == Ask(replicas.IN_STEP):
             await self._host.kernel.flush(note.minor)
         if isinstance(step, Ask):
