@@ -262,12 +262,12 @@ class Computer:
 
 
 class Simulation:
-    model = None
+    model, computer = None, Computer
 
     def __init__(self, seed, folder):
         Simulation.model = self.model or Model()
         self.random, self.world, self.calls, self.secrets = random.Random(seed), self.model.first(), [], set()
-        self.computers = [Computer(self, me, folder / NODES[me]) for me in (0, 1)]
+        self.computers = [self.computer(self, me, folder / NODES[me]) for me in (0, 1)]
         self.link_works, self.is_wanted, self._errors, self._scheduler = True, True, [], Scheduler()
         self._loop = NodeLoop(self._scheduler, failed=self._fail)
         self._scheduler.busy = lambda: self._fail(AssertionError("a round repeats without a pause"))

@@ -21,6 +21,7 @@ from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.replicas import demand, doubt
 from volstore.core.replicas.commands import AskAboutCopy, RecallPair, ReplaceCopy
 from volstore.core.replicas.rows import Lag
+from volstore.core.replicas.tunnel_moves import MoveIntoTunnel
 from volstore.core.standbys.commands import JoinQueue
 from volstore.protocol.replicas import UNPROVEN, Pair
 
@@ -115,9 +116,17 @@ class Servers:
     def _replace(self, log, node):
         return _apply(self._state(log, node, CALM), log, ReplaceCopy(*DISK, node, node))
 
+    def move_into_tunnel(self, log):
+        """Return the log afterwards. The command is refused for a pair that is in doubt, or inside already."""
+        return _apply(self._state(log, "a", CALM), log, MoveIntoTunnel(*DISK, log.pair.epoch))[1]
+
     def _recall(self, log, node):
         state = self._state(log, node, CALM)
         return _apply(state, log, RecallPair(*DISK, node, state.unbroken_since, log.stored[NODES.index(node)]))
+
+
+def in_plain_text(pair):
+    return replace(pair, copies=tuple(replace(copy, address=f"address-of-{copy.node_id}") for copy in pair.copies))
 
 
 def _holder(state):
