@@ -7,8 +7,6 @@ import socket
 from collections.abc import Iterable
 from contextlib import suppress
 
-from volstore.common.text import host_and_port
-
 
 def has_address(address: str) -> bool:
     try:
@@ -21,11 +19,12 @@ def has_address(address: str) -> bool:
     return True
 
 
-def source_towards(servers: Iterable[str]) -> str:
-    """Return the address from which this host would reach one of the servers (HOST:PORT), or "" if it has no route."""
-    for server in servers:
-        with suppress(OSError):  # If this server can't be reached, there may be a route to the next.
-            family, kind, _, _, address = socket.getaddrinfo(*host_and_port(server), type=socket.SOCK_DGRAM)[0]
+def source_towards(hosts: Iterable[str], flags: int = 0) -> str:
+    """Return the address from which this host would reach one of these hosts, or "" if it has no route.
+    `flags` are those of `getaddrinfo`."""
+    for host in hosts:
+        with suppress(OSError):  # If that host can't be reached, there may be a route to the next.
+            family, kind, _, _, address = socket.getaddrinfo(host, 1, type=socket.SOCK_DGRAM, flags=flags)[0]
             with socket.socket(family, kind) as unused:
                 unused.connect(address)
                 return str(unused.getsockname()[0])

@@ -191,7 +191,7 @@ async def _parts(node: _Node) -> list[Part]:
     last_boot, early_mounts = LastBoot(settings.state_dir, boot_id), EarlyMountWatch(changed.set)
     of_host = attributes() | last_boot.attributes()
     declared = partial(_replicates_on, reconciler.plugins)
-    tunnel = Tunnel(node_id, settings.state_dir, declared, lambda: registry.servers, changed.set)
+    tunnel = Tunnel(node_id, settings.state_dir, declared, registry.own_address, changed.set)
     watches = (refresh, restic, own_disk, local_volumes, early_mounts, tunnel)
     about = partial(_about, settings, of_host, host_volumes, [watch.attributes for watch in watches])
     registration = Registration(registry, reconciler.plugins.all, about, changed)

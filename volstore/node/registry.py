@@ -8,7 +8,6 @@ write nodes. Each request also names this boot, which the servers must have admi
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import json
 import socket
 import ssl
@@ -30,6 +29,7 @@ from volstore.client.over_aiohttp import OverAiohttp
 from volstore.common.text import is_loopback
 from volstore.common.text_files import Unreadable, parse_token, read_text
 from volstore.linux.process.children import TookTooLong, ask_child
+from volstore.linux.routes import source_towards
 from volstore.node.admission import Admission
 from volstore.node.host.host import read_boot_id
 from volstore.node.host.state_dir import Identity
@@ -140,14 +140,9 @@ class _Transport(OverAiohttp):
         """Return the address from which this host reaches the servers, or "" if it has none but a loopback address.
         This sends nothing, and looks up no name."""
         for host in sorted(urlsplit(server).hostname or "" for server in servers):
-            with contextlib.suppress(OSError):  # Another server may have a route, and a known address.
-                family, kind, _, _, place = socket.getaddrinfo(
-                    self._names.found.get(host, host), 1, type=socket.SOCK_DGRAM, flags=socket.AI_NUMERICHOST
-                )[0]
-                with socket.socket(family, kind) as unused:
-                    unused.connect(place)
-                    if not is_loopback(address := str(unused.getsockname()[0])):
-                        return address
+            address = source_towards([self._names.found.get(host, host)], socket.AI_NUMERICHOST)
+            if address and not is_loopback(address):
+                return address
         return ""
 
 
@@ -368,8 +363,11 @@ class Registry:
 
     # These methods tell the servers which machine this is.
 
+    def own_address(self) -> str:
+        return self._transport.own_address(self._known)
+
     async def _introduce(self, answers: int, waited: int) -> Verdict:
-        address = self._transport.own_address(self._known)
+        address = self.own_address()
         body = Introduction(boot_id=self._boot_id, address=address, answers=answers, waited=waited)
         answer = await self._send("PUT", self._own("boot"), body, {})
         self._must_be_known(answer)
@@ -380,7 +378,7 @@ class Registry:
 
     async def remind(self, *, is_running: bool) -> None:
         """Try once to tell the servers whether this refused node agent runs on. Only health depends on that."""
-        body = Reminder(boot_id=self._boot_id, address=self._transport.own_address(self._known), is_running=is_running)
+        body = Reminder(boot_id=self._boot_id, address=self.own_address(), is_running=is_running)
         try:
             self._must_be_known(await self._send("PUT", self._own("refused-boot"), body, {}))
         except RegistryUnavailable as error:

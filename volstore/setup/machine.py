@@ -17,6 +17,7 @@ from pathlib import Path
 
 from volstore.cli_common.output import Failed, echo
 from volstore.common.private_files import replace_private
+from volstore.common.text import host_and_port
 from volstore.common.text_files import Unreadable, parse_token, read_text
 from volstore.linux.routes import source_towards
 from volstore.tls.certificates import CertificateError, key_pem, new_key
@@ -122,7 +123,7 @@ _ASK_FOR_HOST = "Error: say by --host at which address other machines reach this
 
 def address_towards(servers: tuple[str, ...]) -> str:
     """Return the address from which this machine would reach one of the servers (HOST:PORT). Raises Failed."""
-    if found := source_towards(servers):
+    if found := source_towards(host_and_port(server)[0] for server in servers):
         return found
     raise Failed(f"Error: this machine has no route to {', '.join(servers)}")
 

@@ -55,7 +55,7 @@ class Host:
 
     @contextlib.asynccontextmanager
     async def agent(self, node_id="a"):
-        self.part = part.Tunnel(node_id, self.folder, lambda: self.declared, lambda: ["https://s1:4646"], lambda: None)
+        self.part = part.Tunnel(node_id, self.folder, lambda: self.declared, lambda: "10.0.1.2", lambda: None)
         running = asyncio.create_task(self.part.run())
         try:
             yield self.part
@@ -77,7 +77,6 @@ def host(tmp_path, monkeypatch):
     monkeypatch.setattr(wireguard, "Interface", lambda *arguments: host)
     monkeypatch.setattr(wireguard, "mtu_towards", lambda endpoints: 1420)
     monkeypatch.setattr(part.routes, "has_address", host.addresses.__contains__)
-    monkeypatch.setattr(part.routes, "source_towards", lambda servers: {"s1:4646": "10.0.1.2"}[next(servers)])
     monkeypatch.setattr(tunnel_proof, "Listener", lambda node_id: SimpleNamespace(close=lambda: None))
     monkeypatch.setattr(tunnel_proof, "prove", host.prove)
     monkeypatch.setattr(part, "PROOF_SECONDS", dict.fromkeys(part.PROOF_SECONDS, 0.001))
@@ -124,7 +123,7 @@ async def test_a_new_key_is_drawn_if_the_old_one_is_of_no_use(host, cause):
 async def test_a_newer_file_is_refused_and_a_damaged_file_is_written_anew(host):
     (file := host.folder / "tunnel.json").write_text('{"version": 2}')
     with pytest.raises(OSError, match="a newer release"):
-        part.Tunnel("a", host.folder, str, list, print)
+        part.Tunnel("a", host.folder, str, str, print)
     file.write_bytes(bytes(9))
     async with host.agent():
         await eventually(lambda: b"127.0.0.1" in file.read_bytes())

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
-from functools import partial
-from ipaddress import ip_address
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 
 import msgspec
 import structlog
@@ -17,7 +14,6 @@ from msgspec.structs import replace
 from volstore.common.tasks import Supervisor, wait_for
 from volstore.common.text import shortened
 from volstore.linux import routes, wireguard
-from volstore.linux.process import children
 from volstore.node.replicas import tunnel_proof
 from volstore.node.replicas.tunnel_store import Known, TunnelStore
 from volstore.protocol import tunnel
@@ -39,8 +35,8 @@ class Tunnel:
     this host, which gets no work, can't draw the peers' packets away.
 
     `declared` returns the address that a plugin has declared for replication, or "". A host that never had such a
-    plugin gets no interface. `servers` returns the servers' URLs. `changed` is called when the result of
-    `attributes` has changed. The constructor raises OSError.
+    plugin gets no interface. `own_address` returns the address from which this host reaches the servers, or "".
+    `changed` is called when the result of `attributes` has changed. The constructor raises OSError.
     """
 
     def __init__(
@@ -48,10 +44,10 @@ class Tunnel:
         node_id: str,
         state_dir: Path,
         declared: Callable[[], str],
-        servers: Callable[[], Sequence[str]],
+        own_address: Callable[[], str],
         changed: Callable[[], None],
     ) -> None:
-        self._node_id, self._declared, self._servers, self._changed = node_id, declared, servers, changed
+        self._node_id, self._declared, self._own_address, self._changed = node_id, declared, own_address, changed
         self._interface = wireguard.Interface(tunnel.INTERFACE, tunnel.INDEX, tunnel.PORT, tunnel.addresses_of(node_id))
         self._store = TunnelStore(state_dir, node_id)
         self._wanted = self._store.stored
@@ -104,6 +100,7 @@ class Tunnel:
         before = self.attributes()
         self._wanted = replace(self._wanted, address=address)
         try:
+            self._endpoint = self._find_endpoint(address)
             await self._mend()
             fault = ""
         except OSError as error:
@@ -113,7 +110,6 @@ class Tunnel:
         self._fault = fault
         self._follow_peers()
         try:
-            await self._find_endpoint(address)
             self._store.store(self._wanted)
         except OSError as error:  # The tunnel must go on working on a full disk, which is a problem of its own.
             log.debug("tunnel_not_stored", reason=str(error))
@@ -134,16 +130,9 @@ class Tunnel:
         if self._listener is None:
             self._listener = tunnel_proof.Listener(self._node_id)
 
-    async def _find_endpoint(self, address: str) -> None:
+    def _find_endpoint(self, address: str) -> str:
         """A host that has lost the chosen address is reached at the address by which it reaches the servers."""
-        if routes.has_address(address):
-            self._endpoint = address
-        elif self._endpoint in ("", address) or not routes.has_address(self._endpoint):
-            self._endpoint = self._endpoint or address
-            # A name's look-up may hang, so a child makes it.
-            asking = partial(_source_towards, self._servers())
-            found = (await children.ask_child(asking, about="the route to the servers")).decode()
-            self._endpoint = found or self._endpoint
+        return address if routes.has_address(address) else self._own_address() or self._endpoint or address
 
     def _follow_peers(self) -> None:
         """Prove the way to each peer that runs. A proof counts only for the peer's present key and endpoint."""
@@ -177,8 +166,3 @@ class Tunnel:
                 self._proofs[peer.node_id] = proof
                 self._changed()
             await asyncio.sleep(PROOF_SECONDS["" if failing_since is not None and proof == WORKS else proof])
-
-
-def _source_towards(servers: Sequence[str]) -> bytes:
-    found = routes.source_towards(urlsplit(server).netloc for server in servers)
-    return found.encode() if found and not ip_address(found).is_loopback else b""
