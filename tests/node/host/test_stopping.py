@@ -20,7 +20,7 @@ async def test_a_busy_engine_is_awaited_and_a_hanging_engine_is_not(monkeypatch,
             raise TimeoutError
         return SimpleNamespace(code=0, out='["INT", null]')
 
-    async def users(targets):
+    async def users(targets, places):
         return {Container(PODMAN, "ab" * 32): [Process(2, 0)]}, []
 
     sent = asyncio.Queue()
