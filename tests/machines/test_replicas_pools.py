@@ -137,8 +137,10 @@ def test_the_only_current_copy_serves_after_a_loss_only_if_a_person_chooses_it(r
     replicas.link_between(up=True)
     replicas.until(lambda: replicas.copies()["b"]["Cause"] in ("old", "disk-lost"), "b has looked at its copy")
     replicas.stays(lambda: "Primary" not in (replicas.drbd(a).role, replicas.drbd(b).role), "no copy serves")
-    replicas.accepted_losses |= set(replicas.records()) - before
     use = printed(replicas, f"copy use -- {VOLUME}")[-1]
-    assert "zeros" in replicas.cluster.run(use).stdout or use.endswith(" a")
+    if use.endswith(" b"):  # The repair may have gone back to any older mappings, and the refusal must say so.
+        assert "zeros" in replicas.cluster.run(use).stdout
+        before = set()
+    replicas.accepted_losses |= set(replicas.records()) - before
     replicas.hub(use.replace(" -- ", " --accept-loss -- "))
     replicas.compare_copies()
