@@ -11,7 +11,11 @@ import socket
 from contextlib import suppress
 
 from volstore.protocol import tunnel
+from volstore.protocol.replicas import PORTS
 
+PORT = PORTS[99]
+"""Setup sees to it that this port of DRBD's range is free. It isn't the first, which has the number of the tunnel's
+UDP port. A rule such as `ufw allow 7800` opens that port for TCP too, and none of the others."""
 SECONDS = 5.0
 _SMALL, _LARGE = b"1", bytes(20_000)
 
@@ -31,7 +35,7 @@ async def prove(node_id: str, peer_id: str) -> None:
         connection.setblocking(False)
         connection.bind(_end_of(node_id, 0))
         async with asyncio.timeout(SECONDS):
-            await loop.sock_connect(connection, _end_of(peer_id, tunnel.PORT))
+            await loop.sock_connect(connection, _end_of(peer_id, PORT))
             received = len(await loop.sock_recv(connection, len(_SMALL)))
         try:
             async with asyncio.timeout(SECONDS):
@@ -47,7 +51,7 @@ class Listener:
     """Answers the peers' proofs until it is closed. It outlasts the interface. The constructor raises OSError."""
 
     def __init__(self, node_id: str) -> None:
-        self._socket = socket.create_server(_end_of(node_id, tunnel.PORT), family=socket.AF_INET6)
+        self._socket = socket.create_server(_end_of(node_id, PORT), family=socket.AF_INET6)
         self._socket.setblocking(False)
         asyncio.get_running_loop().add_reader(self._socket, self._answer)
 
