@@ -79,7 +79,7 @@ from volstore.node.reconcile.steps import STAGING
 from volstore.node.refresh import Refresh
 from volstore.node.registration import Registration, attributes
 from volstore.node.registry import Registry
-from volstore.node.replicas.copies import Copies, surroundings
+from volstore.node.replicas.copies import Copies, surroundings, unlisted_partners
 from volstore.node.replicas.tunnel import Tunnel
 from volstore.node.settings import NodeSettings
 from volstore.node.withdrawal import Withdrawal
@@ -190,8 +190,9 @@ async def _parts(node: _Node) -> list[Part]:
     local_volumes = LocalVolumeWatch(names.is_listed, changed.set)
     last_boot, early_mounts = LastBoot(settings.state_dir, boot_id), EarlyMountWatch(changed.set)
     of_host = attributes() | last_boot.attributes()
-    declared = partial(_replicates_on, reconciler.plugins)
-    tunnel = Tunnel(node_id, settings.state_dir, declared, registry.own_address, changed.set)
+    of_copies = surroundings(registry, reconciler, settings.state_dir, settings.socket)
+    declared, kept = partial(_replicates_on, reconciler.plugins), partial(unlisted_partners, of_copies)
+    tunnel = Tunnel(node_id, settings.state_dir, declared, registry.own_address, kept, changed.set)
     watches = (refresh, restic, own_disk, local_volumes, early_mounts, tunnel)
     about = partial(_about, settings, of_host, host_volumes, [watch.attributes for watch in watches])
     registration = Registration(registry, reconciler.plugins.all, about, changed)
@@ -218,7 +219,6 @@ async def _parts(node: _Node) -> list[Part]:
     engines = None
     if node.engine_socket is not None:
         engines = VolumePlugin(node.engine_socket, registry, names, holds, refused, used_names)
-    of_copies = surroundings(registry, reconciler, settings.state_dir, settings.socket)
     status = partial(_status, node, registration, reconciler, host_volumes, engines, tunnel)
 
     # The parts get the node's work in this order. `fencing` is first, so that no other part delays a fence.

@@ -5,17 +5,21 @@ import contextlib
 import hashlib
 import socket
 import stat
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
 
 from tests.core.replicas.cluster import tunnel_of
+from tests.node.replicas import scripted
 from tests.waiting import eventually
 from volstore.linux import wireguard
 from volstore.node import doctor
 from volstore.node.replicas import tunnel as part
 from volstore.node.replicas import tunnel_proof
+from volstore.node.replicas.copies import unlisted_partners
 from volstore.protocol import tunnel
+from volstore.protocol.replicas import PORTS, RetiredCopy
 from volstore.protocol.tunnel import BLOCKED, ENDPOINT, FAULT, KEY, WORKS, Peer, Peers, proof_attribute
 from volstore.protocol.work import Work
 from volstore.setup.tunnel import show_tunnel
@@ -35,6 +39,7 @@ class Host:
         self.folder, self.declared, self.addresses = folder, "127.0.0.1", {"127.0.0.1"}
         self.mtu = self.failure = self.broken = None
         self.routes, self.moved, self.silent, self.proofs = [], set(), set(), 0
+        self.copies = SimpleNamespace(node_id="a", notes=SimpleNamespace(all={}), pairs=SimpleNamespace(pairs={}))
 
     def is_up(self, mtu):
         return mtu == self.mtu
@@ -55,7 +60,8 @@ class Host:
 
     @contextlib.asynccontextmanager
     async def agent(self, node_id="a"):
-        self.part = part.Tunnel(node_id, self.folder, lambda: self.declared, lambda: "10.0.1.2", lambda: None)
+        kept = partial(unlisted_partners, self.copies)
+        self.part = part.Tunnel(node_id, self.folder, lambda: self.declared, lambda: "10.0.1.2", kept, lambda: None)
         running = asyncio.create_task(self.part.run())
         try:
             yield self.part
@@ -64,8 +70,8 @@ class Host:
             with contextlib.suppress(asyncio.CancelledError):
                 await running
 
-    async def hears(self, *peers, is_complete=True):
-        await self.part.take_work(Work(index=1, tunnel=Peers(peers=list(peers), is_complete=is_complete)), 0)
+    async def hears(self, *peers, is_complete=True, **more):
+        await self.part.take_work(Work(index=1, tunnel=Peers(peers=list(peers), is_complete=is_complete), **more), 0)
 
     async def says(self, name, value):
         await eventually(lambda: self.part.attributes().get(name) == value)
@@ -123,7 +129,7 @@ async def test_a_new_key_is_drawn_if_the_old_one_is_of_no_use(host, cause):
 async def test_a_newer_file_is_refused_and_a_damaged_file_is_written_anew(host):
     (file := host.folder / "tunnel.json").write_text('{"version": 2}')
     with pytest.raises(OSError, match="a newer release"):
-        part.Tunnel("a", host.folder, str, str, print)
+        part.Tunnel("a", host.folder, str, str, print, print)
     file.write_bytes(bytes(9))
     async with host.agent():
         await eventually(lambda: b"127.0.0.1" in file.read_bytes())
@@ -139,6 +145,24 @@ async def test_only_a_complete_list_drops_a_peer_and_a_new_endpoint_ends_the_ses
         await host.hears(peer("c", endpoint="127.0.0.3"))
         await eventually(lambda: host.has_peers("c"))
         await host.says(TO_B, None)
+
+
+@pytest.mark.parametrize("end", ["listed", "retired", "stopped"])
+async def test_servers_that_do_not_know_a_running_copy_do_not_cut_its_link(host, end):
+    listed = scripted.replica(scripted.orders())
+    own, _ = listed.orders.pair.sides("a")
+    host.copies.pairs.pairs[scripted.KEY] = listed.orders.pair
+    host.copies.notes.all[scripted.KEY.external_id] = SimpleNamespace(copy_id=own.id)
+    async with host.agent():
+        await host.hears(peer("b"), peer("c"), replicas=[listed])
+        await eventually(lambda: host.has_peers("bc"))
+        await host.hears()
+        await eventually(lambda: host.has_peers("b"))
+        if end == "stopped":
+            host.copies.notes.all.clear()
+        retired = RetiredCopy(copy_id=own.id, plugin_id="p", external_id="db")
+        await host.hears(replicas=[listed] * (end == "listed"), retired_copies=[retired] * (end == "retired"))
+        await eventually(lambda: host.has_peers(""))
 
 
 @pytest.mark.parametrize(
@@ -192,6 +216,10 @@ async def test_the_endpoint_follows_the_host_and_returns_to_the_chosen_address(h
             host.addresses.clear()
             host.addresses.update(addresses)
             await host.says(ENDPOINT, addresses[0])
+
+
+def test_a_firewall_that_opens_only_the_tunnels_port_for_tcp_too_passes_no_proof():
+    assert tunnel_proof.PORT in set(PORTS[:100]) - {tunnel.PORT}
 
 
 async def test_a_proof_needs_a_listener_that_sends_its_large_answer(monkeypatch):

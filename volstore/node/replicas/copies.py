@@ -78,6 +78,16 @@ def surroundings(registry: Registry, reconciler: Reconciler, state_dir: Path, so
     )
 
 
+def unlisted_partners(host: Surroundings, work: Work) -> set[str]:
+    """Return the other hosts of the running copies that the work doesn't list, as that of a new cluster doesn't.
+    Nothing would thaw such a copy's holder after a break of its link."""
+    listed = {copy.id for replica in work.replicas for copy in replica.orders.pair.copies}
+    listed |= {retired.copy_id for retired in work.retired_copies}
+    unlisted = {note.copy_id for note in host.notes.all.values()} - listed
+    sides = (pair.sides(host.node_id) for pair in host.pairs.pairs.values())
+    return {other.node_id for own, other in sides if own.id in unlisted}
+
+
 class Copies:
     """`hurry` sends a heartbeat, whose answer brings the shorter time to live that a host with copies has."""
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Any
 
@@ -36,6 +36,7 @@ class Tunnel:
 
     `declared` returns the address that a plugin has declared for replication, or "". A host that never had such a
     plugin gets no interface. `own_address` returns the address from which this host reaches the servers, or "".
+    `kept` returns the nodes that stay peers although this work doesn't list them.
     `changed` is called when the result of `attributes` has changed. The constructor raises OSError.
     """
 
@@ -45,9 +46,11 @@ class Tunnel:
         state_dir: Path,
         declared: Callable[[], str],
         own_address: Callable[[], str],
+        kept: Callable[[Work], Collection[str]],
         changed: Callable[[], None],
     ) -> None:
         self._node_id, self._declared, self._own_address, self._changed = node_id, declared, own_address, changed
+        self._kept = kept
         self._interface = wireguard.Interface(tunnel.INTERFACE, tunnel.INDEX, tunnel.PORT, tunnel.addresses_of(node_id))
         self._store = TunnelStore(state_dir, node_id)
         self._wanted = self._store.stored
@@ -76,13 +79,14 @@ class Tunnel:
         return {"Fault": self._fault, "Peers": peers, "Proofs": self._proofs}
 
     async def take_work(self, work: Work, answered_at: float) -> None:
-        if work.tunnel is None or work.tunnel == self._told:
+        if work.tunnel is None:
             return
-        self._told = work.tunnel
-        peers = {} if work.tunnel.is_complete else dict(self._wanted.peers)
+        kept = self._kept(work) if work.tunnel.is_complete else self._wanted.peers
+        peers = {id: known for id, known in self._wanted.peers.items() if id in kept}
         peers |= {peer.node_id: Known(peer.key, peer.endpoint) for peer in work.tunnel.peers}
-        self._wanted = replace(self._wanted, peers=peers)
-        self._news.set()
+        if (work.tunnel, peers) != (self._told, self._wanted.peers):
+            self._told, self._wanted = work.tunnel, replace(self._wanted, peers=peers)
+            self._news.set()
 
     async def run(self) -> None:
         try:
