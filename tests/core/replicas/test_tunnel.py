@@ -31,6 +31,7 @@ from volstore.core.replicas.tunnel_moves import APART_SECONDS, BREAK_SECONDS, Mo
 from volstore.core.store.levels import LEVEL
 from volstore.protocol import tunnel
 from volstore.protocol.replicas import ALONE, IN_STEP, PARTED, RESYNC
+from volstore.protocol.service_events import UNWRITABLE_ATTRIBUTE
 from volstore.protocol.tunnel import BLOCKED, FAULT, copy_address
 
 INSIDE = {copy_address("a"), copy_address("b")}
@@ -153,6 +154,16 @@ def test_no_link_is_broken_while_a_node_agent_is_away_or_after_the_pair_has_chan
     machine.done(SetNodeStatus("a", "ready"))
     ask(machine, "a", ALONE)
     assert "can't move" in refusal(machine, command)
+
+
+@pytest.mark.parametrize("node", "ab")
+def test_no_link_is_broken_while_a_host_could_not_store_the_new_pair(node):
+    machine = troubles.connected(in_plain_text())
+    machine.done(host(node, tunnel=tunnel_of(node) | {UNWRITABLE_ATTRIBUTE: "its disk is read-only"}))
+    assert move(machine) is None
+    assert f"the own disk of {node} takes no writes" in health(machine)[tunnel_problems.UNENCRYPTED]
+    machine.done(host(node))
+    assert move(machine) == "ext-v"
 
 
 @pytest.mark.parametrize("start", [held, in_plain_text])

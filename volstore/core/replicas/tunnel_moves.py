@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from volstore.core.commands import Declaration, management_only
 from volstore.core.history.changes import REQUEST
+from volstore.core.nodes.own_disk import why_unwritable
 from volstore.core.replicas import condition, doubt, epochs, tunnel
 from volstore.core.replicas.commands import OfDisk
 from volstore.core.replicas.rows import ReplicatedDisk, TunnelMove
@@ -37,9 +38,15 @@ def inside(pair: Pair) -> Pair:
     return replace(pair, copies=(first, second))
 
 
+def unwritable_hosts(state: State, row: ReplicatedDisk) -> list[str]:
+    """A host acts on a pair only after it has stored the pair. If that fails, the move would leave a holder frozen."""
+    nodes = (state.node(copy.node_id) for copy in row.pair.copies)
+    return [node.id for node in nodes if node is not None and why_unwritable(node)]
+
+
 def _can_move(state: State, row: ReplicatedDisk) -> bool:
     """A holder can't go on alone without its node agent, so both node agents must run."""
-    if tunnel.is_encrypted(row.pair) or doubt.doubted_since(state, row):
+    if tunnel.is_encrypted(row.pair) or doubt.doubted_since(state, row) or unwritable_hosts(state, row):
         return False
     return tunnel.is_proven(state, *(copy.node_id for copy in row.pair.copies))
 

@@ -77,6 +77,8 @@ def _trouble(state: State, row: ReplicatedDisk, first: str, second: str, now: in
         return UNENCRYPTED, why
     if not (tunnel.is_up(state, first) and tunnel.is_up(state, second)):
         return UNENCRYPTED, ""  # The host that is away is a problem of its own.
+    if sick := tunnel_moves.unwritable_hosts(state, row):
+        return UNENCRYPTED, f"the own disk of {host_name(state, sick[0])} takes no writes. Mend that problem first"
     held_up_by = tunnel_moves.held_up_by(state)
     if held_up_by is not None and not tunnel_moves.is_moving(state, held_up_by, now):
         return UNENCRYPTED, (
