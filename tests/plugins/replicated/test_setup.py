@@ -86,6 +86,13 @@ def test_a_host_that_cannot_run_the_tunnel_is_refused(fresh, monkeypatch):
     assert_refused(fresh, "needs a tunnel, but the program wg is missing")
 
 
+def test_a_host_of_an_earlier_release_can_change_its_storage_without_the_tunnel(fresh, monkeypatch):
+    before = fresh.set_up().settings
+    monkeypatch.setattr(host.wireguard, "why_unfit", lambda: "the kernel has no IPv6")
+    monkeypatch.setattr(host, "_is_taken", lambda port: pytest.fail("such a kernel has no sockets of IPv6"))
+    assert fresh.set_up().settings == before
+
+
 def test_the_two_plugins_never_share_a_group(fresh):
     assert_refused(fresh, "can't share", group_names=["vg"])
     fresh.volumes[POOL] = Volume(MIB, ["volstore"], "thin-pool")

@@ -166,8 +166,9 @@ class ReplicatedStorage:
             host.check_address(self._address)
         host.check_no_other_manager()
         _run(host.check_drbd())
-        _run(host.check_tunnel())
-        host.check_ports()
+        if present is None:  # An upgraded host may lack the tunnel, and must still be able to grow its pool.
+            _run(host.check_tunnel())
+            host.check_ports()
         host.warn_of_kernel()
         _run(self._check_storage())
         if present is not None and present.group != self._group:
