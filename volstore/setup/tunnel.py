@@ -20,8 +20,11 @@ def show_tunnel(ask: Callable[[], Mapping[str, Any] | None]) -> None:
         time.sleep(0.25)
     if status is None:
         return
-    if status["Fault"] or status["Peers"] is None:
-        complain(f"Warning: this host gets no new replicated volumes, because {status['Fault'] or NO_PEERS_YET}")
+    if status["Fault"]:
+        complain(f"Warning: this host gets no new replicated volumes, because {status['Fault']}")
+        return
+    if status["Peers"] is None:
+        complain(f"Warning: {NO_PEERS_YET}. With an older server, the copies' traffic isn't encrypted")
         return
     for peer in running_peers(status):
         if peer.is_proven:

@@ -258,3 +258,9 @@ def test_setup_and_doctor_name_the_host_whose_firewall_needs_the_rules(host, cap
     show_tunnel(lambda: status)
     out, err = capsys.readouterr()
     assert (said in err, "tunnel to b works" in out) == (True, not said)
+
+
+def test_setup_does_not_promise_a_refusal_while_older_servers_make_volumes_in_plain_text(capsys, monkeypatch):
+    monkeypatch.setattr("volstore.setup.tunnel._SECONDS", 0)
+    show_tunnel(lambda: {"Fault": "", "Peers": None, "Proofs": {}})
+    assert "the copies' traffic isn't encrypted" in capsys.readouterr().err
