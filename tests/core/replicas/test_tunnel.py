@@ -21,7 +21,7 @@ from tests.core.replicas.cluster import (
     sees,
     tunnel_of,
 )
-from volstore.core.backups.commands import NoteRecovery
+from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.replicas import problems, tunnel_problems
@@ -207,6 +207,16 @@ def test_hosts_hear_of_each_other_and_a_removed_host_is_dropped():
     )
     machine.done(DeleteNode("c"))
     assert (is_woken(machine, "a"), peers(machine)) == (True, ("b", True))
+
+
+def test_a_partner_of_the_last_release_keeps_no_removed_key_alive_unless_a_move_may_be_forgotten():
+    machine = in_plain_text()
+    for command in (host("b", tunnel={}), DeleteNode("c")):
+        machine.done(command)
+    assert peers(machine) == ("", True)
+    for command in (NoteRecovery(), ConfirmNodes()):
+        machine.done(command)
+    assert peers(machine) == ("", False)
 
 
 @pytest.mark.parametrize("bad", [{tunnel.KEY: "remove"}, {tunnel.ENDPOINT: "name.example"}, {tunnel.ENDPOINT: "::1%x"}])

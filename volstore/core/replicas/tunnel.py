@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from volstore.core.backups.restored import unchecked
 from volstore.core.events import Event, NodeChanged
 from volstore.core.nodes.rows import Node, ReportedNode
+from volstore.core.replicas.doubt import doubted_since
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.protocol import tunnel
@@ -89,7 +90,8 @@ def peers_of(state: State, node_id: str) -> Peers | None:
         for id in _hosts(state)
         if id != node_id and has_tunnel(state, id) and (node := state.node(id)) is not None
     ]
-    partners = {row.pair.sides(node_id)[1].node_id for row in state.replicas.on_node(node_id)}
+    inside = (row for row in state.replicas.on_node(node_id) if is_encrypted(row.pair) or doubted_since(state, row))
+    partners = {row.pair.sides(node_id)[1].node_id for row in inside}
     lacks_key = any(state.node(id) is not None and not has_tunnel(state, id) for id in partners)
     return Peers(peers=peers, is_complete=not (lacks_key or unchecked(state)))
 
