@@ -6,6 +6,7 @@ import shutil
 
 import pytest
 
+from tests.machines import clones
 from tests.machines.replicas import PATH, VOLUME
 
 MARKED = "a record that is easy to find on the disk"
@@ -93,6 +94,24 @@ def test_a_standby_that_goes_back_with_its_memory_is_copied_whole(replicas, imag
     take_image(replicas, standby, image)
     go_back(replicas, standby, image)
     replicas.compare_copies()
+
+
+def test_a_holder_that_goes_back_to_the_memory_of_an_earlier_boot_gives_up_and_is_cured_by_a_reboot(replicas, image):
+    reverted, other = replicas.settle()
+    reverted.save(image)
+    reverted.wake()
+    reverted.reboot()
+    replicas.in_step()
+    reverted.load(image)
+    reverted.wake()
+    reboot = cures(replicas, "reverted to a snapshot")[0]
+    replicas.gives_up(reverted)
+    replicas.serves(other)
+    boots = reverted.boots
+    reverted.run(f"{reboot} --no-block &")
+    reverted.wait_for_boot(boots)
+    replicas.compare_copies()
+    assert (times_gone_back(replicas, reverted) > 0, clones.problem(replicas.cluster)) == (True, "")
 
 
 def test_after_a_power_cut_a_holder_from_an_image_does_not_overwrite_the_standby(replicas, image):

@@ -11,7 +11,7 @@ from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestoreP
 from volstore.core.failover.host_commands import ReportAgent
 from volstore.core.nodes import boots
 from volstore.core.nodes.boots import MOST_OTHERS, IntroduceBoot, NoteRefusedBoot
-from volstore.core.nodes.clones import of_clones
+from volstore.core.nodes.clones import UNNAMED, of_clones, why_refused
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.protocol.boots import ADMITTED, REFUSED, WAITS
 
@@ -183,3 +183,22 @@ def test_a_restore_leaves_the_present_boot_admitted(machine):
     ):
         machine.done(command)
     assert (standing(machine, "second"), standing(machine, "first")) == (ADMITTED, REFUSED)
+
+
+@pytest.mark.parametrize(("boot_id", "cure"), [("first", "run `systemctl reboot`"), (UNNAMED, "upgrade volstore")])
+def test_a_refused_boot_at_the_admitted_address_is_taken_for_a_host_that_went_back(machine, boot_id, cure):
+    machine.done(DOWN)
+    introduce(machine, "second", HERE)
+    machine.done(NoteRefusedBoot("n1", boot_id, HERE))
+    assert (cure in health(machine), "setup remove" in health(machine)) == (True, False)
+    assert "reverted to a snapshot" in why_refused(machine.state, machine.state.boots.get("n1"), boot_id)
+    assert introduce(machine, "third", HERE) == ADMITTED
+    assert health(machine) == ""
+
+
+def test_a_clone_is_still_named_after_a_reboot_of_its_host(machine):
+    refuse_clone(machine)
+    assert "reverted" not in why_refused(machine.state, machine.state.boots.get("n1"), "clone")
+    machine.done(DOWN)
+    introduce(machine, "second", HERE)
+    assert f"give no volumes to the machine at {THERE}" in health(machine)

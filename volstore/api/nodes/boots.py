@@ -42,7 +42,7 @@ def verdict_on(state: State, node_id: str, boot_id: str, leader: str) -> Verdict
     standing, question = boots.standing(state, node_id, boot_id)
     why = clones.why_waiting(state, node_id) if standing == WAITS else ""
     if standing == REFUSED:
-        why = clones.why_refused(state, state.boots.rows[node_id])
+        why = clones.why_refused(state, state.boots.rows[node_id], boot_id)
     return Verdict(leader=leader, question=question, standing=standing, why=why)
 
 

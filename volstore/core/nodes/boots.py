@@ -104,6 +104,11 @@ def _with_other(row: NodeBoots, other: OtherBoot) -> NodeBoots:
     return replace(row, others=others[-MOST_OTHERS:])
 
 
+def _succeeded(other: OtherBoot, address: str) -> OtherBoot:
+    """A refused boot may have ended if a new boot is admitted at its address."""
+    return replace(other, heard_at=0) if other.address == address else other
+
+
 def _introduced(state: State, command: IntroduceBoot, index: int, date: int) -> NodeBoots | None:
     if (row := state.boots.get(command.node_id)) is None:
         return _first(state, command)
@@ -115,7 +120,8 @@ def _introduced(state: State, command: IntroduceBoot, index: int, date: int) -> 
     own = row.other(command.boot_id)
     if (own is None or own.question) and _has_ended(state, row, command):
         # The earlier boot may only be paused, so it is refused from now on. Other waiting boots must ask again.
-        refused = (*(one for one in row.others if not one.question), OtherBoot(id=row.boot_id, address=row.address))
+        earlier = (_succeeded(one, command.address) for one in row.others if not one.question)
+        refused = (*earlier, OtherBoot(id=row.boot_id, address=row.address))
         return replace(row, boot_id=command.boot_id, address=command.address, others=refused[-MOST_OTHERS:])
     question = index if own is None else own.question
     return _with_other(row, OtherBoot(id=command.boot_id, address=command.address, question=question, heard_at=date))

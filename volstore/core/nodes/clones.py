@@ -20,12 +20,18 @@ _GONE_AFTER = 3 * REMINDER_SECONDS * 1e9
 """A machine that wasn't heard for so many nanoseconds is taken to be off."""
 
 
-def why_refused(state: State, row: NodeBoots) -> str:
+def why_refused(state: State, row: NodeBoots, boot_id: str) -> str:
     """Explain to a refused machine why it gets no work."""
+    name, own = node_name(state, row.node_id), row.other(boot_id)
+    if own is not None and own.address == row.address:
+        return (
+            f"the servers take another boot at {row.address} for node {name}, so this boot gets no volumes. If this "
+            "machine was reverted to a snapshot, reboot it. If this machine is a clone, switch it off"
+        )
     return (
-        f"the servers take the machine at {row.address} for node {node_name(state, row.node_id)}, so this machine gets "
-        "no volumes. If this machine is a clone, switch it off, or run `volstore setup remove` here. To keep this "
-        "machine instead, switch the other machine off, and reboot this machine"
+        f"the servers take the machine at {row.address} for node {name}, so this machine gets no volumes. If this "
+        "machine is a clone, switch it off, or run `volstore setup remove` here. To keep this machine instead, switch "
+        "the other machine off, and reboot this machine"
     )
 
 
@@ -43,10 +49,11 @@ def why_waiting(state: State, node_id: str) -> str:
 def of_clones(state: State, now: int) -> Iterator[Problem]:
     for row in state.boots:
         running = [other for other in row.others if abs(now - other.heard_at) < _GONE_AFTER]
-        if text := _refused(row, running) or _waiting(state, row, running):
-            yield Problem(
-                NODE_CLONED, f"two machines say that they are node {node_name(state, row.node_id)}: {text}", row.node_id
-            )
+        name, elsewhere = node_name(state, row.node_id), [other for other in running if other.address != row.address]
+        if text := _refused(row, elsewhere) or _waiting(state, row, elsewhere):
+            yield Problem(NODE_CLONED, f"two machines say that they are node {name}: {text}", row.node_id)
+        elif text := _at_one_address(row, running):
+            yield Problem(NODE_CLONED, f"two boots say that they are node {name}: {text}", row.node_id)
 
 
 def _addresses(boots: Iterable[OtherBoot]) -> str:
@@ -62,6 +69,20 @@ def _refused(row: NodeBoots, running: list[OtherBoot]) -> str:
         f"machine at {others} off, or run `volstore setup remove{' --force' if is_old else ''}` there. To keep that "
         f"machine instead, switch the machine at {row.address} off, and "
         f"{'upgrade volstore on' if is_old else 'reboot'} the machine at {others}"
+    )
+
+
+def _at_one_address(row: NodeBoots, running: list[OtherBoot]) -> str:
+    """The admitted boot has usually ended, because its machine has gone back to an earlier state."""
+    if not (refused := {other.id for other in running if not other.question}):
+        return ""
+    if UNNAMED in refused:
+        cure = "If that host was restored from an image of 0.7, upgrade volstore on it"
+    else:
+        cure = "If that host was reverted to a snapshot from before its last boot, run `systemctl reboot` there"
+    return (
+        f"both have the address {row.address}, and the servers give no volumes to one of them. {cure}. If two machines "
+        "have that address, switch the clone off"
     )
 
 
