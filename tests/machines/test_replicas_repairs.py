@@ -1,9 +1,18 @@
 """Replicated volumes when programs die, storage fills, the servers forget, or a person must act."""
 
+import re
+from functools import partial
+
 from tests.machines.lab import HUB, at_once
 from tests.machines.replicas import LVM, VOLUME
 
 WRITE = "dd if=/dev/urandom bs=4k count=1 oflag=direct,dsync conv=notrunc status=none of="
+APPENDS = """import os, sys
+source, file = open(sys.argv[1], "rb"), os.open(sys.argv[2], os.O_WRONLY | os.O_CREAT)
+while os.write(file, source.read(2**16)):
+    os.fdatasync(file)
+    print(os.lseek(file, 0, os.SEEK_CUR), flush=True)
+"""
 AGENT = "$(systemctl show -P MainPID volstore-node)"
 
 
@@ -249,4 +258,37 @@ def test_an_unused_volume_notices_a_dead_disk(replicas):
     other.pool.restore()
     replicas.in_step(volume)
     replicas.destroy(volume)
+    replicas.compare_copies()
+
+
+def leave_room(replicas, host, mebibytes):
+    """Fills the rest of the host's pool, whose chunks have 64 KiB, with the thin volume `ballast`."""
+    group = host.pool.group
+    replicas.on(host, f"lvcreate {LVM} -V 1G -n ballast {group}/volstore-pool")
+    used, size = map(int, replicas.on(host, f"dmsetup status {group}-volstore--pool-tpool").split()[5].split("/"))
+    count = (size - used) * 2**16 - mebibytes * 2**20
+    replicas.on(host, f"dd if=/dev/zero of=/dev/{group}/ballast bs=4M count={count} iflag=count_bytes oflag=direct")
+
+
+def test_two_pools_that_fill_at_once_keep_every_synced_write(replicas):
+    """Hosts with equal disks run out of room at the same write. This comes last, because it enlarges the pools."""
+    holder, other = hosts = replicas.settle()
+    volume = replicas.create("both", hosts)
+    file = f"/srv/{volume}/large"
+    holder.write("/run/appends.py", APPENDS)
+    replicas.on(holder, f"volstore mount {volume} /srv/{volume}; head -c 16M /dev/urandom >/run/source")
+    at_once(*(partial(leave_room, replicas, host, 4) for host in hosts))
+    writing = f"python3 -IS /run/appends.py /run/source {file} >/run/synced"
+    assert not replicas.succeeds(holder, writing)
+    synced = int(replicas.on(holder, "tail -n 1 /run/synced"))
+    for host, cure, size in (
+        (replicas.hosts["a"], "volstore setup node --replicated SIZE", "1152MiB"),
+        (replicas.hosts["b"], "lvextend --size \\+SIZE [^`]*", "64m"),
+    ):
+        found = replicas.until(lambda cure=cure: re.search(cure, replicas.problems()), f"health prints {cure}")
+        replicas.on(host, found[0].replace("SIZE", size))
+    replicas.in_step(volume)
+    replicas.until(lambda: replicas.succeeds(holder, f"test -e {file}"), "the mount is back")
+    replicas.on(holder, f"cmp -n {synced} /run/source {file}")
+    replicas.compare_bytes(holder, other, volume)
     replicas.compare_copies()
