@@ -225,8 +225,17 @@ async def test_a_primary_without_its_disk_disconnects_before_it_searches_for_its
     await host.round()
     host.seen = replace(host.seen, disk=drbd.DISKLESS)
     host.after["disconnect --force=yes"] = replace(host.seen, connection=drbd.STANDALONE, frozen=True)
-    assert await host.round() == ["disconnect --force=yes", "ProvideCopy"]
-    assert await host.round() == [SEARCH, "kill"]
+    assert await host.round() == ["disconnect --force=yes"]
+    assert await host.round() == [SEARCH, "kill", "ProvideCopy"]
+
+
+@pytest.mark.parametrize("told", [None, DOUBTED, orders(epoch=EPOCH - 1, owner="own")])
+async def test_such_a_primary_disconnects_without_orders_that_it_can_follow(start, told):
+    host = start(OWNER, PRIMARY)
+    await host.round()
+    host.rounds.told = told and replica(told)
+    host.seen = replace(host.seen, disk=drbd.DISKLESS)
+    assert await host.round() == ["disconnect --force=yes"]
 
 
 @pytest.mark.parametrize(

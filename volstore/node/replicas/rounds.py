@@ -231,6 +231,8 @@ class Rounds:
             self._note_holes(possible=True)  # The node agent of 0.5.0 has attached disks without this note.
         if told != self.told:  # Newer orders have overtaken the grant, and need a round of their own.
             self.news.set()
+        if note is not None and steps.must_freeze(self._state(note.minor)):  # This needs no orders.
+            return await self._do(Do.DISCONNECT, note)
         if told is None:
             await self._look_for_unlisted()
             return False
@@ -371,8 +373,6 @@ class Rounds:
         if not seen.primary:
             self.backing.forget_format()  # The other host may begin to format the disk anew.
         awaits_handler = self._awaits_handler(seen)
-        if steps.must_freeze(seen):
-            return await self._do(Do.DISCONNECT, note)
         if steps.must_give_up(orders, seen):
             seen = await self._with_users(note, seen)
         elif note.link != link_of(replica, note.link) and seen.connection not in (drbd.DOWN, drbd.STANDALONE):
