@@ -94,7 +94,7 @@ def test_a_holder_does_not_go_back_to_its_old_disk_while_the_copy_with_the_newes
     holder.pool.restore()
     replicas.until(lambda: replicas.drbd(holder).disk not in ("", "Diskless"), "the old disk is attached")
     replicas.stays(lambda: replicas.drbd(holder).role != "Primary", "the old disk isn't promoted", 10)
-    assert "no usable copy" in replicas.problems()
+    replicas.until(lambda: "no usable copy" in replicas.problems(), "health says that no copy works")
     other.boot()
     replicas.compare_copies()
 
