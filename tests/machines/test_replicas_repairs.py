@@ -276,8 +276,8 @@ def test_two_pools_that_fill_at_once_keep_every_synced_write(replicas):
     volume = replicas.create("both", hosts)
     file = f"/srv/{volume}/large"
     holder.write("/run/appends.py", APPENDS)
-    replicas.on(holder, f"volstore mount {volume} /srv/{volume}; head -c 16M /dev/urandom >/run/source")
-    at_once(*(partial(leave_room, replicas, host, 4) for host in hosts))
+    replicas.on(holder, f"volstore mount {volume} /srv/{volume}; head -c 24M /dev/urandom >/run/source")
+    at_once(*(partial(leave_room, replicas, host, 12) for host in hosts))
     writing = f"python3 -IS /run/appends.py /run/source {file} >/run/synced"
     assert not replicas.succeeds(holder, writing)
     synced = int(replicas.on(holder, "tail -n 1 /run/synced"))
