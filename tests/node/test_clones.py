@@ -59,9 +59,13 @@ def test_a_host_that_returns_after_its_clone_was_admitted_gives_up_its_volume(fl
             host.kill_agent() if is_restarted else host.agent.send_signal(signal.SIGSTOP)
             clone.boot()
             until(lambda: "step=bind" in clone.text(), clone.text)
+            # Both machines share /proc, so the host takes the clone's mounts for copies of its own. It unmounts the
+            # user's path there too, and would wait for ever if the clone mounted that path again.
+            clone.agent.send_signal(signal.SIGSTOP)
             host.start_agent() if is_restarted else host.agent.send_signal(signal.SIGCONT)
             assert user.wait(60) == -signal.SIGKILL
         finally:
             user.kill()
     until(lambda: not host.has("db1"), host.text)
+    clone.agent.send_signal(signal.SIGCONT)
     assert (len(problems(fleet)), clone.has("db1")) == (1, True)
