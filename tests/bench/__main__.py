@@ -63,7 +63,7 @@ PARTS = {
     "creates": Part(creates.rows, "the driver alone", in_manual=False),
     "containers": Part(containers.rows, in_manual=False),
     "hosts": Part(hosts.rows),
-    "replicas": Part(replicas.rows, "DRBD by hand"),
+    "replicas": Part(replicas.rows, "DRBD and WireGuard by hand"),
     "compose": Part(compose.rows),
     "large": Part(large.rows, in_manual=False),
     "growth": Part(growth.rows, "against", in_manual=False),

@@ -18,9 +18,10 @@ from tests.bench.report import Row, short
 from tests.machines import image
 from tests.machines.cluster import Cluster
 from tests.machines.lab import HUB, Lab
+from tests.machines.machine import Machine
 from tests.machines.replicas import PATIENCE, VOLUME, Replicas, with_writer
 from tests.simulation.replicas.options import resync_limit
-from volstore.node.replicas.kernel import DISK_OPTIONS, NET_OPTIONS
+from volstore.node.replicas.kernel import CHECKSUMS, DISK_OPTIONS, NET_OPTIONS
 from volstore.protocol.replicas import PORTS
 
 _BY_HAND = PORTS.start - 100
@@ -35,6 +36,11 @@ ip link add hand type wireguard; ip address add 10.99.0.{own.number}/24 dev hand
 wg set hand private-key /run/hand.key listen-port {number} \\
     peer {key} endpoint {other.address}:{number} allowed-ips 10.99.0.{other.number}
 drbdsetup connect hand ipv4:10.99.0.{own.number}:{number} ipv4:10.99.0.{other.number}:{number} --protocol=C"""
+_RESYNC = """dd if=/dev/zero of={data} bs=4M count=16 oflag=direct status=none
+began=$EPOCHREALTIME; drbdsetup invalidate {number}
+until [[ $(</proc/drbd) == *"{number}: cs:Connected ro:Secondary/Primary ds:UpToDate/UpToDate"* ]]; do sleep 0.1; done
+echo $began $EPOCHREALTIME"""
+"""The target is wiped first, because a resync sends only the blocks whose checksums differ."""
 _SERVER_PORTS = {"a": 4656, "b": 4666}
 
 
@@ -63,6 +69,7 @@ def writes(replicas: Replicas, rounds: int) -> list[Row]:
         ours, by_hand = (taken[1:] for taken in times.values())  # The first round allocates the blocks.
         spread = f"{short(min(ours))} to {short(max(ours))} ms in {rounds} rounds"
         found.append(Row(f"a synced write of {size}", median(ours), " ms", median(by_hand), most=1.05, note=spread))
+    found.append(_whole_resync(replicas, first, second, volume))
     replicas.on(first, f"umount /srv/hand; volstore unmount {volume}")
     for host in hosts:
         replicas.on(host, "drbdsetup down hand; ip link delete hand; udevadm settle")
@@ -71,6 +78,27 @@ def writes(replicas: Replicas, rounds: int) -> list[Row]:
     replicas.destroy(volume)
     replicas.settle()
     return found
+
+
+def _whole_resync(replicas: Replicas, source: Machine, target: Machine, volume: str) -> Row:
+    """The DRBD by hand gets our rates and checksums, because its default rate would hide the cost of the tunnel."""
+    rates = " ".join(option for option in DISK_OPTIONS if option.startswith("--c-"))
+    for host, other in ((source, target), (target, source)):
+        ends = " ".join(f"ipv4:10.99.0.{end.number}:{_BY_HAND}" for end in (host, other))
+        replicas.on(host, f"drbdsetup disk-options {_BY_HAND} {rates}; drbdsetup net-options {ends} {CHECKSUMS}")
+    replicas.on(source, "for place in ours hand; do yes | head -c 40M >/srv/$place/data; sync -f /srv/$place; done")
+    scripts = [
+        _RESYNC.format(data=replicas.data_device(target, volume), number=replicas.minor(target, volume)),
+        _RESYNC.format(data=f"/dev/{target.pool.group}/hand", number=_BY_HAND),
+    ]
+    times = {script: [] for script in scripts}
+    for turn in range(6):
+        for script in scripts[:: 1 if turn % 2 else -1]:
+            began, ended = map(float, replicas.on(target, script).split()[-2:])
+            times[script].append(ended - began)
+    ours, by_hand = times.values()
+    spread = f"{short(min(ours))} to {short(max(ours))} s in {len(ours)} rounds"
+    return Row("a resync of 64 MiB", median(ours), " s", median(by_hand), most=1.05, note=spread)
 
 
 def start_server_of(cluster: Cluster, name: str) -> None:
