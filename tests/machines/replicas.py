@@ -136,6 +136,7 @@ class Replicas:
     def describe(self):
         def of_host(host):
             script = "cat /proc/drbd /run/volstore/replicas/*.json; echo; dmesg | tail -n 12"
+            script += "; ps -eo stat,etimes,wchan:30,args | grep -E '^D|[d]rbdsetup'"
             script += f"; journalctl --no-pager -o cat -n 20 -u 'volstore*' -u {VOLUME} | cut -c -300"
             try:
                 return f"--- {host.name}\n{host.run(script, timeout=15).stdout}"

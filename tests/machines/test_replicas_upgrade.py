@@ -58,7 +58,7 @@ def fails_over(replicas):
 
 
 @contextlib.contextmanager
-def running_release(commit, guest_image, folder, *, with_vpn=False):
+def running_release(commit, guest_image, folder, *, with_vpn=False, with_firewall=False):
     release = check_out(commit, folder, "cluster", "volstore", "deploy")
     # Release 0.4.0 asks posix_spawn for a new session. For Debian 13, the hub has conda-forge's Python, which refuses.
     services = release / "volstore/setup/services.py"
@@ -70,6 +70,8 @@ def running_release(commit, guest_image, folder, *, with_vpn=False):
         cluster.sh(f"tar -cC {release} cluster volstore deploy 1<>{cluster.shared_disks[0]}")
         at_once(*(partial(install_release, cluster, name) for name in "ab"))
         replicas = Replicas(cluster, spare_disks="", options="")
+        if with_firewall:  # A firewall that starts later drops one direction of DRBD's idle connections.
+            at_once(*(partial(replicas.on, replicas.guest(name), wire.OLD_FIREWALL) for name in "ab"))
         if with_vpn:
             wireguard.set_up(*map(replicas.guest, "ab"))
             for host in at_once(*(partial(replicas.host, name) for name in "ab")):
@@ -129,12 +131,10 @@ def test_the_writer_outlasts_each_upgrade_and_fails_over_between_the_releases(gu
 
 
 def test_volumes_wait_for_the_firewalls_rule_and_then_move_into_the_tunnel_unnoticed(guest_image, tmp_path):
-    with running_release(LAST_RELEASE, guest_image, tmp_path) as replicas:
+    with running_release(LAST_RELEASE, guest_image, tmp_path, with_firewall=True) as replicas:
         holder, _ = hosts = replicas.settle()
         second = replicas.create("second", hosts)
         run, before = replicas.writes(holder), [replicas.whole_resyncs(host) for host in hosts]
-        for host in hosts:
-            replicas.on(host, wire.OLD_FIREWALL)
         upgrade_server(replicas.cluster)
         for host in hosts:
             upgrade(replicas, host)

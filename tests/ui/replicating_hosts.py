@@ -28,7 +28,7 @@ class ReplicatingHost(Host):
         node["CSIControllerPlugins"] = {PLUGIN: seen | {"ControllerInfo": ABLE}}
         node["Attributes"] |= Properties(replicates_on=self._address).texts(attribute_prefix(PLUGIN))
         node["Attributes"][f"csi.{PLUGIN}.controller_calls"] = "8"
-        node["Attributes"] |= tunnel_of(self.id, [node_id(number) for number in range(10)], address=self._address)
+        node["Attributes"] |= tunnel_of(self.id, [node_id(number) for number in range(10, 20)], address=self._address)
         super().register(node)
 
     def _pair(self, id):
