@@ -3,6 +3,7 @@
 The namespace's schedule of backups is off for most of the story, so that the time of day doesn't change the story.
 """
 
+import base64
 import itertools
 import json
 
@@ -120,6 +121,16 @@ async def restores(do):
     await finish(do)
 
 
+def tunnel_of(do, address, *peers):
+    """The attributes of a host whose tunnel works. New copies need them since feature level 15."""
+    if "move-into-tunnel" not in do.kinds:
+        return {}
+    from volstore.protocol import tunnel
+
+    own = {tunnel.KEY: base64.b64encode(address.encode().ljust(32)).decode(), tunnel.ENDPOINT: address}
+    return own | {tunnel.proof_attribute(peer): tunnel.WORKS for peer in peers}
+
+
 async def replicas(do):
     """A replicated volume whose second copy is lost and replaced. Rows stay in all tables of copies."""
     plugin, first, second = "replicated", uuid(0xC1), uuid(0xC2)
@@ -137,7 +148,8 @@ async def replicas(do):
 
     for node_id, address in ((first, "192.0.2.1"), (second, "192.0.2.2")):
         said = {"controller_calls": "4", "declares.replicates_on": address, "declares.default_size": str(4 * MIB)}
-        report = node(node_id, plugin, attributes={f"csi.{plugin}.{name}": value for name, value in said.items()})
+        attributes = {f"csi.{plugin}.{name}": value for name, value in said.items()}
+        report = node(node_id, plugin, attributes=attributes | tunnel_of(do, address, first, second))
         report["controller_plugins"][plugin]["controller_info"]["supports_create_delete"] = True
         pool = {"replicated.csi.volstore/pool": node_id}
         report["node_plugins"][plugin]["node_info"]["accessible_topology"] = {"segments": pool}
@@ -157,6 +169,8 @@ async def replicas(do):
     await do("report-copies", node_id=first, copies=[copy_on(first) | {"disk": "Consistent"}])
     await do("use-copy", **disk, node_id=first, epoch=pair().epoch)
     await do.refused("recall-pair", **disk, node_id=first, since=1, pair=pair())
+    if "move-into-tunnel" in do.kinds:
+        await do.refused("move-into-tunnel", **disk, epoch=pair().epoch - 1)
     await work(do)
     # From here on, the leader may begin to read the backup target. Level 12 answers that job, which `work` would fail.
     await do("note-recovery-v2")

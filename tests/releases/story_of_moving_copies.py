@@ -2,6 +2,7 @@
 
 from story import node, uuid
 from story_of_level_9 import MIB
+from story_of_level_11 import tunnel_of
 
 PLUGIN, FIRST, SECOND = "replicated", uuid(0xC1), uuid(0xC2)
 DISK = {"plugin_id": PLUGIN, "external_id": "twice"}
@@ -11,7 +12,7 @@ async def tell(do):
     """A host gets a new address, a restore names its hosts, a comparison begins, and a working copy begins to leave."""
     said = {"controller_calls": "4", "declares.replicates_on": "192.0.2.9", "declares.default_size": str(4 * MIB)}
     attributes = {f"csi.{PLUGIN}.{name}": value for name, value in said.items()} | {"volstore.stays_apart": "true"}
-    report = node(FIRST, PLUGIN, attributes=attributes)
+    report = node(FIRST, PLUGIN, attributes=attributes | tunnel_of(do, "192.0.2.9", SECOND))
     report["controller_plugins"][PLUGIN]["controller_info"]["supports_create_delete"] = True
     pool = {"replicated.csi.volstore/pool": FIRST}
     report["node_plugins"][PLUGIN]["node_info"]["accessible_topology"] = {"segments": pool}
