@@ -185,7 +185,7 @@ def test_a_restore_leaves_the_present_boot_admitted(machine):
     assert (standing(machine, "second"), standing(machine, "first")) == (ADMITTED, REFUSED)
 
 
-@pytest.mark.parametrize(("boot_id", "cure"), [("first", "run `systemctl reboot`"), (UNNAMED, "upgrade volstore")])
+@pytest.mark.parametrize(("boot_id", "cure"), [("first", "run `systemctl reboot`"), (UNNAMED, "upgrade that host")])
 def test_a_refused_boot_at_the_admitted_address_is_taken_for_a_host_that_went_back(machine, boot_id, cure):
     machine.done(DOWN)
     introduce(machine, "second", HERE)

@@ -77,7 +77,7 @@ def _at_one_address(row: NodeBoots, running: list[OtherBoot]) -> str:
     if not (refused := {other.id for other in running if not other.question}):
         return ""
     if UNNAMED in refused:
-        cure = "If that host was restored from an image of 0.7, upgrade volstore on it"
+        cure = "If that host was restored from an image of 0.7, upgrade that host"
     else:
         cure = "If that host was reverted to a snapshot from before its last boot, run `systemctl reboot` there"
     return (
