@@ -120,7 +120,7 @@ async def test_an_image_with_the_last_release_cant_speak_for_an_upgraded_host(ap
     assert await status() == 200
     await boot("first", HERE).heartbeat()
     assert await status() == 409
-    assert ("upgrade volstore on the machine at 127.0.0.1" in health(api)) == (body is NODE)
+    assert ("upgrade the machine at 127.0.0.1" in health(api)) == (body is NODE)
 
 
 @pytest.mark.parametrize("body", [{}, {"BootID": ""}, {"BootID": "b" * 65}, {"BootID": "b", "Address": "a\nb"}])

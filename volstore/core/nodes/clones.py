@@ -68,7 +68,7 @@ def _refused(row: NodeBoots, running: list[OtherBoot]) -> str:
         f"the servers keep the machine at {row.address}, and give no volumes to the machine at {others}. Switch the "
         f"machine at {others} off, or run `volstore setup remove{' --force' if is_old else ''}` there. To keep that "
         f"machine instead, switch the machine at {row.address} off, and "
-        f"{'upgrade volstore on' if is_old else 'reboot'} the machine at {others}"
+        f"{'upgrade' if is_old else 'reboot'} the machine at {others}"
     )
 
 

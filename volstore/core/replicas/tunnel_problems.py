@@ -32,7 +32,7 @@ def obstacle(state: State, first: str, second: str) -> str:
         if fault := tunnel.said(state, node_id, FAULT):
             return f"on {host_name(state, node_id)}, {fault}"
         if not tunnel.said(state, node_id, KEY):
-            return f"{host_name(state, node_id)} has no tunnel. Upgrade volstore on that host"
+            return f"{host_name(state, node_id)} has no tunnel. Upgrade that host"
     ways = (first, second), (second, first)
     unreached = sorted(host_name(state, other) for own, other in ways if tunnel.proof(state, own, other) == BLOCKED)
     hosts = " and ".join(unreached)
