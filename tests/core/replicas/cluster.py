@@ -38,7 +38,7 @@ KEY, DISK = ("default", "v"), ("p", "ext-v")
 GIB = 2**30
 
 
-def tunnel_of(name, peers="abcdefghijklmnopqrstuvwxyz", proof=WORKS, address=""):
+def tunnel_of(name, peers=(*"abcdefghijklmnopqrstuvwxyz", "new-a", "new-b"), proof=WORKS, address=""):
     """The attributes of a host whose tunnel has this proof for each of these peers."""
     key = base64.b64encode(hashlib.sha256(name.encode()).digest()).decode()
     own = {TUNNEL_KEY: key, ENDPOINT: address or f"10.0.0.{ord(name[-1])}"}
