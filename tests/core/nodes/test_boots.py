@@ -196,6 +196,13 @@ def test_a_refused_boot_at_the_admitted_address_is_taken_for_a_host_that_went_ba
     assert health(machine) == ""
 
 
+def test_a_clone_with_the_last_release_must_leave_without_a_network(machine):
+    """Its `setup remove --force` would remove the original's server from the cluster."""
+    machine.done(NoteRefusedBoot("n1", UNNAMED, THERE))
+    assert "disconnect it from the network and run `volstore setup remove --force` there" in health(machine)
+    assert f"upgrade the machine at {THERE}" in health(machine)
+
+
 def test_a_clone_is_still_named_after_a_reboot_of_its_host(machine):
     refuse_clone(machine)
     assert "reverted" not in why_refused(machine.state, machine.state.boots.get("n1"), "clone")

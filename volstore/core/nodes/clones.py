@@ -63,12 +63,14 @@ def _addresses(boots: Iterable[OtherBoot]) -> str:
 def _refused(row: NodeBoots, running: list[OtherBoot]) -> str:
     if not (others := _addresses(other for other in running if not other.question)):
         return ""
-    is_old = any(other.id == UNNAMED for other in running)
+    leave, renew = "run `volstore setup remove`", "reboot"
+    if any(other.id == UNNAMED for other in running):
+        # Release 0.7 doesn't know that it runs in a clone, and would remove the original's server from the cluster.
+        leave, renew = "disconnect it from the network and run `volstore setup remove --force`", "upgrade"
     return (
         f"the servers keep the machine at {row.address}, and give no volumes to the machine at {others}. Switch the "
-        f"machine at {others} off, or run `volstore setup remove{' --force' if is_old else ''}` there. To keep that "
-        f"machine instead, switch the machine at {row.address} off, and "
-        f"{'upgrade' if is_old else 'reboot'} the machine at {others}"
+        f"machine at {others} off, or {leave} there. To keep that machine instead, switch the machine at {row.address} "
+        f"off, and {renew} the machine at {others}"
     )
 
 
