@@ -108,6 +108,7 @@ def test_a_stopped_node_agent_with_volumes_keeps_another_address_out_until_a_fen
         machine.done(command)
     assert introduce(machine, "clone", THERE) == WAITS
     assert f"the machine at {THERE} gets no volumes, because the machine at {HERE} may still" in health(machine)
+    assert "`volstore node fence --force -- n1`, and `volstore node fence --off -- n1`" in health(machine)
     machine.done(FenceNode("n1", True, force=True))
     assert introduce(machine, "clone", THERE) == ADMITTED
 
