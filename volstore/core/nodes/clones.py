@@ -97,5 +97,6 @@ def _waiting(state: State, row: NodeBoots, running: list[OtherBoot]) -> str:
         f"the machine at {_addresses(running)} gets no volumes, because the machine at {row.address} may still write "
         "to them. The node agent there was stopped, so the servers can't ask it. If that machine still runs, start its "
         f"node agent. If the host has only got a new address, run `{fence_command(state, row.node_id)}`, and "
-        f"`{command_line('node fence --off', node_argument(state, row.node_id))}` once the node is ready"
+        f"`{command_line('node fence --off', node_argument(state, row.node_id))}` once the node is ready. Then "
+        "mount its volumes again"
     )
