@@ -16,6 +16,17 @@ pytestmark = pytest.mark.timeout(600)
 NODE = "/v1/node/00000001-1111-2222-3333-000000000001"
 
 
+def removal_is_refused(refusal):
+    ask = SyncClient.ask
+
+    def refusing(client, method, path, *rest, **options):
+        if path.endswith("/remove"):
+            raise refusal
+        return ask(client, method, path, *rest, **options)
+
+    return mock.patch.object(SyncClient, "ask", refusing)
+
+
 def tokens_of_servers(site):
     return sorted(token["Name"] for token in site.client().get("/v1/acl/tokens") if token["Type"] == "management")
 
@@ -98,13 +109,13 @@ def test_not_even_force_removes_a_node_that_has_the_last_copy_of_a_volume():
         files = [own / name for name in ("node.toml", "ca.pem", "node/node-id", "node/node-secret", "node/token")]
         before = [file.read_bytes() for file in files]
 
-        with mock.patch.object(SyncClient, "put", side_effect=HttpError(409, "the last copy", refusals.LAST_COPY)):
+        with removal_is_refused(HttpError(409, "the last copy", refusals.LAST_COPY)):
             for force in ((), ("--force",)):
                 code, said = remove(site, "h1", "--yes", *force)
                 assert (code, said.splitlines()[-1]) == (1, "Error: the last copy (409). Nothing was changed"), said
                 assert [file.read_bytes() for file in files] == before
                 assert services.Processes(own).running("volstore-node") is not None
 
-        with mock.patch.object(SyncClient, "put", side_effect=HttpError(409, "another reason")):
+        with removal_is_refused(HttpError(409, "another reason")):
             code, said = remove(site, "h1", "--yes", "--force")
         assert (code, [file for file in files if file.exists()]) == (0, []), said
