@@ -134,6 +134,11 @@ def fence_command(state: State, id: str) -> str:
     return command_line(verb, node_argument(state, id))
 
 
+def unfence_command(state: State, id: str) -> str:
+    """Return the command that ends the fence of a node."""
+    return command_line("node fence --off", node_argument(state, id))
+
+
 def fence_advice(state: State, id: str, joint: str = ", or, ") -> str:
     """Return the end of a sentence that suggests a fence by hand, or "" unless the node is down and can be fenced.
     Fencing a node that is up would give its disks a second writer."""

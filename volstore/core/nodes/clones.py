@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from volstore.common.text import command_line
 from volstore.core.nodes.boot_rows import NodeBoots, OtherBoot
 from volstore.core.nodes.boots import may_write_unheard
 from volstore.core.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.core.state import State
-from volstore.core.wording import fence_command, node_argument, node_name
+from volstore.core.wording import fence_command, node_name, unfence_command
 from volstore.protocol.boots import REMINDER_SECONDS
 
 NODE_CLONED = declare(
@@ -97,6 +96,6 @@ def _waiting(state: State, row: NodeBoots, running: list[OtherBoot]) -> str:
         f"the machine at {_addresses(running)} gets no volumes, because the machine at {row.address} may still write "
         "to them. The node agent there was stopped, so the servers can't ask it. If that machine still runs, start its "
         f"node agent. If the host has only got a new address, run `{fence_command(state, row.node_id)}`, and "
-        f"`{command_line('node fence --off', node_argument(state, row.node_id))}` once the node is ready. Then "
+        f"`{unfence_command(state, row.node_id)}` once the node is ready. Then "
         "mount its volumes again"
     )
