@@ -10,6 +10,9 @@ from tests.machines import clones
 from tests.machines.replicas import PATH, VOLUME
 
 MARKED = "a record that is easy to find on the disk"
+_ONLY_SMALL_PACKETS = """nft add table ip6 narrow
+nft add chain ip6 narrow input '{{ type filter hook input priority 0; }}'
+for end in sport dport; do nft add rule ip6 narrow input tcp $end {port} meta length gt 1200 drop; done"""
 
 
 @pytest.fixture
@@ -193,23 +196,20 @@ def test_the_only_whole_copy_serves_with_a_bad_sector_until_a_person_gives_that_
 
 
 def test_a_link_that_passes_only_small_packets_is_left_alone_between_the_tries(replicas):
+    """The tunnel would fit a narrow network by itself, so the large packets of this volume are dropped inside it."""
     holder, standby = replicas.settle()
     run = replicas.writes(holder)
+    replicas.link_between(up=False)
+    replicas.goes_on_alone(holder)
+    replicas.on(standby, _ONLY_SMALL_PACKETS.format(port=replicas.minor(standby)))
     try:
-        # A TCP connection that was begun with the old MTU keeps its small packets. So the MTU changes before DRBD
-        # begins to reconnect.
-        for host in (holder, standby):
-            replicas.on(host, "ip link set eth0 mtu 9000 gso_max_segs 1")  # The bridge passes unsplit packets.
-        replicas.link_between(up=False)
-        replicas.goes_on_alone(holder)
         write_marked_file(replicas, holder)
         replicas.link_between(up=True)
         (restart,) = cures(replicas, "has failed to catch up several times, because .*the link between")
         replicas.until(lambda: replicas.drbd(holder).connection == "StandAlone", "the holder stays disconnected")
         assert replicas.writes(holder) == run
     finally:
-        for host in (holder, standby):
-            replicas.on(host, "ip link set eth0 mtu 1500 gso_max_segs 65535")
+        replicas.on(standby, "nft delete table ip6 narrow")
     replicas.on(holder, restart)
     replicas.compare_copies()
 
