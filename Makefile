@@ -1,23 +1,7 @@
 # Two commands: `make run` and `make test`. Both set up .venv first: the one with what the program needs,
 # the other also with what the quick tests need. `make setup` adds the tools of all other checks.
-# The system's Python is the default if it is fit: distributions build it with optimizations, and pyenv doesn't.
-PYTHON ?= $(shell /usr/bin/python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null \
-	&& echo /usr/bin/python3 || echo python3)
+PYTHON ?= python3.15
 VENV := .venv
-
-# Both labs run the Debian that has the Python of the tests, because hosts and guests use the tests' libraries.
-# LAB_DEBIAN=12 or 13 chooses the release. If that takes another Python, micromamba fetches it for a second environment.
-ifdef LAB_DEBIAN
-PYTHON_OF_12 := 3.11
-PYTHON_OF_13 := 3.13
-LAB_PYTHON := $(or $(PYTHON_OF_$(LAB_DEBIAN)),$(error LAB_DEBIAN must be 12 or 13, not $(LAB_DEBIAN)))
-ifeq ($(filter $(LAB_PYTHON).%,$(shell $(or $(wildcard .venv/bin/python),$(PYTHON)) --version)),)
-VENV := .venv-debian$(LAB_DEBIAN)
-FETCHED := $(or $(LAB_CACHE),$(HOME)/.cache/volstore-lab)/python$(LAB_PYTHON)
-PYTHON := $(FETCHED)/bin/python
-endif
-endif
-
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 QUICK := $(or $(wildcard $(READY)),$(VENV)/.quick)
@@ -27,24 +11,15 @@ RUNS := $(or $(wildcard $(QUICK)),$(VENV)/.runs)
 
 setup: $(READY)
 
-ifdef FETCHED
-$(READY) $(VENV)/.quick: | $(filter $(FETCHED)/%,$(PYTHON))
-$(FETCHED)/bin/python:
-	@command -v micromamba >/dev/null || { echo "Debian $(LAB_DEBIAN) has Python $(LAB_PYTHON). Install micromamba," \
-		"or name such a Python: make PYTHON=python$(LAB_PYTHON) ..." >&2; exit 1; }
-	micromamba create -y -q -p $(FETCHED) -c conda-forge python=$(LAB_PYTHON)
-endif
-
 # pip prints only its errors. The locks decide every version, so its warnings are nothing that a user could act on.
-# Without --use-pep517, Debian 12's pip would build pysyncobj in a deprecated way.
-PIP_INSTALL := -m pip install --quiet --quiet --disable-pip-version-check --use-pep517
+PIP_INSTALL := -m pip install --quiet --quiet --disable-pip-version-check
 
 # $(call install,LOCK): the libraries in LOCK, and this program as it is in the clone.
 # "compat" is a line in a .pth file. The default, a finder in Python, doubles the start of every process here.
 # The locks pin a setuptools that has it, so its warning is nothing that a user could act on.
 define install
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "volstore needs Python 3.11 or newer; this is " + sys.version.split()[0] + ". Say which one to use: make PYTHON=python3.11 ...")'
-	@$(PYTHON) -c 'import ensurepip' 2>/dev/null || { echo "This Python has no venv module; on Debian: apt-get install python3-venv" >&2; exit 1; }
+	@$(PYTHON) -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 15))' 2>/dev/null || { echo "volstore needs" \
+		"Python 3.15 or newer with its venv module, and $(PYTHON) isn't that. Name another one: make PYTHON=PATH ..." >&2; exit 1; }
 	$(PYTHON) -m venv $(2) $(VENV)
 	$(BIN)/python $(PIP_INSTALL) --require-hashes -r $(1)
 	PYTHONWARNINGS='ignore:Compat editable installs' \
@@ -194,18 +169,18 @@ $(UI_TOOLS): tests/ui/package.json
 
 # Newest versions that pyproject.toml allows, with hashes, naming no index; needs `uv` on PATH.
 lock:
-	uv pip compile pyproject.toml --extra s3 --extra test --universal --python-version 3.11 --upgrade \
+	uv pip compile pyproject.toml --extra s3 --extra test --universal --python-version 3.15 --upgrade \
 		--generate-hashes --no-header --no-annotate --output-file requirements.lock
-	uv pip compile pyproject.toml --extra s3 --constraint requirements.lock --universal --python-version 3.11 \
+	uv pip compile pyproject.toml --extra s3 --constraint requirements.lock --universal --python-version 3.15 \
 		--generate-hashes --no-header --no-annotate --output-file deploy/packages/runtime.lock
-	echo setuptools | uv pip compile pyproject.toml - --constraint requirements.lock --universal --python-version 3.11 \
+	echo setuptools | uv pip compile pyproject.toml - --constraint requirements.lock --universal --python-version 3.15 \
 		--generate-hashes --no-header --no-annotate --output-file deploy/local/run.lock
 	printf '%s\n' hypothesis pytest pytest-asyncio pytest-timeout pytest-xdist pyyaml requests setuptools trustme | \
-		uv pip compile pyproject.toml - --extra s3 --constraint requirements.lock --universal --python-version 3.11 \
+		uv pip compile pyproject.toml - --extra s3 --constraint requirements.lock --universal --python-version 3.15 \
 		--generate-hashes --no-header --no-annotate --output-file tests/quick.lock
 	uv pip compile pyproject.toml .ci/lowest.in --extra s3 --resolution lowest-direct --universal \
-		--python-version 3.11 --upgrade --generate-hashes --no-header --no-annotate --output-file .ci/lowest.lock
-	echo pip-audit | uv pip compile - --universal --python-version 3.11 --upgrade \
+		--python-version 3.15 --upgrade --generate-hashes --no-header --no-annotate --output-file .ci/lowest.lock
+	echo pip-audit | uv pip compile - --universal --python-version 3.15 --upgrade \
 		--generate-hashes --no-header --no-annotate --output-file .ci/audit.lock
 	@$(MAKE) --no-print-directory pin-base
 

@@ -135,8 +135,8 @@ class TcpNetwork:
 class TcpListener:
     """Accepts connections in a loop of its own.
 
-    Until Python 3.12, asyncio's server leaks a socket that it accepts in the same pass of the event loop in which it is
-    closed. Here each socket belongs to a task, and `close` waits for the tasks.
+    asyncio's server can't limit the TLS handshakes in progress. Here each socket belongs to a task, and `close` waits
+    for the tasks.
     """
 
     def __init__(

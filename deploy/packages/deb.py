@@ -1,12 +1,12 @@
 """`make deb`: a package for Debian, with the program and all its libraries in /opt/volstore.
 
-It is for the Python of the Debian that builds it: build it on the release that it is for.
+Some libraries are compiled, so the package is for the version of Python that builds it. Debian has no package of that
+Python, so debian/preinst looks for it on the host, and links /opt/volstore/python to it.
 """
 
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -18,8 +18,7 @@ from release import ROOT, git, install
 
 from volstore import shipped
 
-PYTHON = "/usr/bin/python3"
-"""Debian's, not the one that runs this: the installed program uses it."""
+_PYTHON = "python{}.{}".format(*sys.version_info)
 _HERE = Path(__file__).parent
 _HOME = Path("opt/volstore")
 _COMPLETIONS = {
@@ -54,14 +53,18 @@ def main(folder: Path) -> None:
 
 def _install_program(root: Path, wheels: Path) -> None:
     home = root / _HOME
-    subprocess.run([PYTHON, "-m", "venv", "--without-pip", str(home)], check=True)
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", "--without-scm-ignore-files", str(home)], check=True)
     install(wheels, python=home / "bin/python")
-    # Scripts and settings name the folder in which the environment was made.
-    for path in (home / "pyvenv.cfg", *(home / "bin").iterdir()):
-        if not path.is_symlink():
+    # Scripts name the folder in which the environment was made, and links name the Python of this machine.
+    for path in list((home / "bin").iterdir()):
+        if path.is_symlink():
+            path.unlink()
+        else:
             path.write_text(path.read_text().replace(str(root), ""))
+    (home / "bin/python").symlink_to("../python")
+    (home / "pyvenv.cfg").write_text("include-system-site-packages = false\n")
     compiled = ["-m", "compileall", "-q", "-s", str(root), "-p", "/", "--invalidation-mode", "unchecked-hash"]
-    subprocess.run([PYTHON, *compiled, str(home / "lib")], check=True)
+    subprocess.run([sys.executable, *compiled, str(home / "lib")], check=True)
 
 
 def _install_around_it(root: Path) -> None:
@@ -80,23 +83,14 @@ def _install_around_it(root: Path) -> None:
 
 
 def _describe(root: Path, version: str, architecture: str) -> None:
-    major, minor = map(int, re.findall(r"\d+", _output(PYTHON, "--version"))[:2])
     size = sum(path.lstat().st_size for path in root.rglob("*") if not path.is_dir())
     control = (_HERE / "debian/control").read_text()
-    _write(
-        root / "DEBIAN/control",
-        control.format(
-            version=version,
-            architecture=architecture,
-            kibibytes=size // 1024,
-            python=f"{major}.{minor}",
-            next_python=f"{major}.{minor + 1}",
-        ),
-    )
+    _write(root / "DEBIAN/control", control.format(version=version, architecture=architecture, kibibytes=size // 1024))
     settings = [file.path for file in shipped.files("/lib/systemd/system") if file.path.is_relative_to("/etc")]
     _write(root / "DEBIAN/conffiles", "".join(f"{path}\n" for path in settings))
     for script in ("preinst", "postinst", "prerm", "postrm"):
-        _write(root / "DEBIAN" / script, shipped.with_plugin_units((_HERE / "debian" / script).read_text()))
+        text = (_HERE / "debian" / script).read_text().replace("@PYTHON@", _PYTHON)
+        _write(root / "DEBIAN" / script, shipped.with_plugin_units(text))
         (root / "DEBIAN" / script).chmod(0o755)
 
 

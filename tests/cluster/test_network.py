@@ -247,7 +247,7 @@ async def test_a_peer_that_cannot_prove_a_name_never_reaches_serve_and_is_logged
             context = one_sided(authority)
         elif stranger == "no name":
             context = one_sided(authority)
-            authority.issue_cert(common_name="n2", organization_name="x").configure_cert(context)
+            authority.issue_cert("n2@mail.test", common_name="n2").configure_cert(context)
         elif stranger == "another role":
             context = contexts(authority, "n2", "client.test").client
         else:

@@ -18,12 +18,14 @@ import time
 import uuid
 from pathlib import Path
 
-from tests.hosts.root import PATH, SUITE
+from tests.hosts.root import PATH, PYTHON, SUITE
 from volstore import shipped
 
 CHECKOUT = Path(__file__).parents[2]
 LIBRARIES = [Path(path) for path in sys.path if Path(path).is_dir() and any(Path(path).glob("*.dist-info"))]
+PYTHON_NAME = "python{}.{}".format(*sys.version_info)
 _PROGRAM = {
+    PYTHON: "/opt/python",
     **{CHECKOUT / name: f"/opt/source/{name}" for name in ("volstore", "cluster", "deploy", "tests")},
     **{path: f"/opt/libraries/{number}" for number, path in enumerate(LIBRARIES)},
 }
@@ -31,8 +33,8 @@ _PROGRAM = {
 _DOCKER_STORAGE = "vfs" if SUITE == "bookworm" else "overlay2"
 """With vfs on the overlay of the root, Debian 13's Docker fails the tests of mounts with `rslave`."""
 _FILES = {
-    "/opt/volstore/pyvenv.cfg": "home = /usr/bin\ninclude-system-site-packages = false\n",
-    f"/opt/volstore/lib/python3.{sys.version_info.minor}/site-packages/lab.pth": "/opt/source\n"
+    "/opt/volstore/pyvenv.cfg": "include-system-site-packages = false\n",
+    f"/opt/volstore/lib/{PYTHON_NAME}/site-packages/lab.pth": "/opt/source\n"
     + "".join(f"{_PROGRAM[path]}\n" for path in LIBRARIES),
     "/etc/docker/daemon.json": '{"bridge": "none", "iptables": false, "ip6tables": false, "ip-forward": false,'
     f' "ip-masq": false, "storage-driver": "{_DOCKER_STORAGE}", "exec-opts": ["native.cgroupdriver=cgroupfs"],'
@@ -112,7 +114,8 @@ class Host:
             path = self._upper(file.path)
             path.write_text(file.text)
             path.chmod(file.mode)
-        self._upper("/opt/volstore/bin/python").symlink_to("/usr/bin/python3")
+        self._upper(f"/usr/local/bin/{PYTHON_NAME}").symlink_to(f"/opt/python/bin/{PYTHON_NAME}")
+        self._upper("/opt/volstore/bin/python").symlink_to(f"/usr/local/bin/{PYTHON_NAME}")
         self._upper("/usr/bin/volstore").symlink_to("/opt/volstore/bin/volstore")
 
     def _upper(self, path):

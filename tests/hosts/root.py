@@ -1,7 +1,7 @@
 """The root file system of the lab's hosts, built once by `python -m tests.hosts.root` or by the first test.
 
-It is the Debian whose Python is that of the tests, so it runs their libraries; `make LAB_DEBIAN=13` chooses that
-Python. The variable LAB_CACHE names the folder that keeps the root. Nothing is installed on the machine.
+The variable LAB_DEBIAN chooses Debian 12 or 13, and LAB_CACHE names the folder that keeps the root. The hosts borrow the
+Python and the libraries of the tests. Nothing is installed on the machine.
 """
 
 from __future__ import annotations
@@ -14,7 +14,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-SUITE = {(3, 11): "bookworm", (3, 13): "trixie"}.get(sys.version_info[:2])
+SUITE = {"12": "bookworm", "13": "trixie"}[os.environ.get("LAB_DEBIAN", "12")]
+PYTHON = Path(sys.base_prefix).resolve()
 POSTGRESQL = f"/usr/lib/postgresql/{15 if SUITE == 'bookworm' else 17}/bin"
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 PACKAGES = (
@@ -77,8 +78,8 @@ def lacking() -> str:
     """What this machine lacks for a lab, as the reason of a skip."""
     if os.geteuid() != 0:
         return "there is no root"
-    if SUITE is None:
-        return f"there is no Debian with Python {sys.version_info.major}.{sys.version_info.minor}"
+    if PYTHON.is_relative_to("/usr"):
+        return "there is no Python in a folder of its own, such as conda-forge's, which the hosts could borrow"
     missing = [name for name in ("apt-get", "ip", "curl", "wget", "nsenter", "unshare") if not shutil.which(name)]
     return f"there is no {missing[0]}" if missing else ""
 

@@ -26,7 +26,7 @@ PACKAGES = (
     " sudo e2fsprogs xfsprogs lvm2 thin-provisioning-tools open-iscsi multipath-tools sg3-utils targetcli-fb tgt"
     " nfs-common nfs-kernel-server cifs-utils samba bindfs fuse3"
     " python3-pexpect python3-pycurl ipmitool openipmi postgresql podman crun conmon netavark"
-    " drbd-utils wireguard-tools docker.io" + ("" if _IS_12 else " docker-cli nftables python3-requests")
+    " drbd-utils wireguard-tools nftables docker.io" + ("" if _IS_12 else " docker-cli python3-requests")
 )
 _FENCE_AGENTS = "fence-agents" if _IS_12 else "fence-agents-common fence-agents-ipmilan fence-agents-vmware-rest"
 _DISABLED = (

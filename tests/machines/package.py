@@ -11,15 +11,18 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from tests.hosts.host import CHECKOUT
+from tests.hosts.host import CHECKOUT, PYTHON_NAME
 from tests.machines import program
 from tests.machines.cache import cached
 from tests.releases import trees
 
-_AROUND_THE_PROGRAM = """import pathlib, sys, deb
+_AROUND_THE_PROGRAM = """import pathlib, re, sys, deb
 deb.PYTHON, root = sys.executable, pathlib.Path(sys.argv[1])
 deb._install_around_it(root)
-deb._describe(root, sys.argv[2], "amd64")"""
+deb._describe(root, sys.argv[2], "amd64")
+control = root / "DEBIAN/control"
+control.write_text(re.sub(r"python3 [(].*?[)], ", "", control.read_text()))"""
+"""The packages up to 0.7.1 depend on Debian's Python, but here they run on the Python of the tests."""
 
 
 def of_checkout():
@@ -49,9 +52,9 @@ def _build(tree, version, folder):
     unchecked = py_compile.PycInvalidationMode.UNCHECKED_HASH
     compileall.compile_dir(home, quiet=1, stripdir=str(root), prependdir="/", invalidation_mode=unchecked)
     (home / program.SITE / "lab.pth").write_text("".join(f"{place}\n" for place in program.PLACES.values()))
-    (home / "pyvenv.cfg").write_text("home = /usr/bin\ninclude-system-site-packages = false\n")
+    (home / "pyvenv.cfg").write_text("include-system-site-packages = false\n")
     (home / "bin").mkdir()
-    (home / "bin/python").symlink_to("/usr/bin/python3")
+    (home / "bin/python").symlink_to(f"/usr/local/bin/{PYTHON_NAME}")
     (home / "bin/volstore").write_text(program.COMMAND)
     (home / "bin/volstore").chmod(0o755)
     trees.python(tree, tree / "deploy/packages", "-c", _AROUND_THE_PROGRAM, root, version, timeout=600)

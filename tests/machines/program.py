@@ -14,12 +14,13 @@ import sys
 from functools import cache, partial
 from pathlib import Path
 
-from tests.hosts.host import CHECKOUT, LIBRARIES
+from tests.hosts.host import CHECKOUT, LIBRARIES, PYTHON_NAME
+from tests.hosts.root import PYTHON
 from tests.machines.cache import cached, digest
 
 _PRODUCT = ("volstore", "cluster", "deploy")
 PLACES = {path: f"/opt/libraries/{number}" for number, path in enumerate(LIBRARIES)}
-SITE = f"lib/python3.{sys.version_info.minor}/site-packages"
+SITE = f"lib/{PYTHON_NAME}/site-packages"
 COMMAND = """#!/opt/volstore/bin/python
 import sys
 from volstore.cli import main
@@ -28,12 +29,15 @@ if sys.argv[1:2] == ["setup"]:  # on a busy machine, a guest's services need lon
     services.WAIT_SECONDS = 800
 sys.exit(main())
 """
+LINK_PYTHON = f"ln -sf /opt/python/bin/{PYTHON_NAME} /usr/local/bin/"
 INSTALL = f"""
+{LINK_PYTHON}
 mkdir -p /opt/volstore/bin /opt/volstore/{SITE}; cd /opt/volstore
-printf 'home = /usr/bin\\ninclude-system-site-packages = false\\n' > pyvenv.cfg
+echo 'include-system-site-packages = false' > pyvenv.cfg
 printf '%s\\n' /opt/source {" ".join(PLACES.values())} > {SITE}/lab.pth
 printf %s {shlex.quote(COMMAND)} > bin/volstore
-chmod 755 bin/volstore; ln -s /usr/bin/python3 bin/python; ln -s /opt/volstore/bin/volstore /usr/local/bin/; sync
+chmod 755 bin/volstore; ln -s /usr/local/bin/{PYTHON_NAME} bin/python
+ln -s /opt/volstore/bin/volstore /usr/local/bin/; sync
 """
 """Leaves in a guest what `pip install` would leave, without copying the libraries."""
 
@@ -51,7 +55,7 @@ def _releases_in(libraries):
 def product_version():
     """Changes with the product's code and with its libraries, but not with the tests or the manual."""
     files = (file for name in _PRODUCT for file in (CHECKOUT / name).rglob("*") if file.suffix != ".md")
-    return digest((_contents(files), [_releases_in(path) for path in LIBRARIES]))
+    return digest((_contents(files), sys.version, [_releases_in(path) for path in LIBRARIES]))
 
 
 @cache
@@ -78,8 +82,9 @@ def disks():
 
 @cache
 def other_disks():
-    """The disks with the libraries and with other people's programs."""
+    """The disks with Python, with the libraries and with other people's programs."""
     fillers = {place: (_releases_in(path), partial(_pack, path)) for path, place in PLACES.items()}
+    fillers["/opt/python"] = ((sys.version, str(PYTHON)), partial(_pack, PYTHON))
     programs = {}
     if restic := shutil.which("restic"):  # Debian 12 has too old a restic. This machine's is linked statically.
         programs["/opt/restic"] = [Path(restic)]

@@ -2,6 +2,7 @@
 
 import json
 import lzma
+import re
 
 import msgspec
 import pytest
@@ -134,6 +135,15 @@ def test_the_recorded_directories_apply_every_kind_of_command(release, tmp_path)
         assert applied == kinds_of(release)
 
 
+def in_todays_words(outcome):
+    """The refusal of a damaged backup quotes msgspec, which has changed its words for bytes that aren't UTF-8. No real
+    log has that refusal, because a server loads a backup before it logs the restore."""
+    index, status, text, *rest = fields = msgspec.msgpack.decode(outcome)
+    if not text.startswith("validation: the backup can't be restored: "):
+        return fields
+    return [index, status, re.sub("'utf-8' codec can't decode .*", "Invalid UTF-8 encoded string", text), *rest]
+
+
 @pytest.mark.parametrize("release", trees.RELEASES)
 @pytest.mark.parametrize("share", [pytest.param("every tenth", marks=pytest.mark.main_job), "the others"])
 def test_commands_keep_their_bytes_and_their_effects(release, share):
@@ -147,7 +157,7 @@ def test_commands_keep_their_bytes_and_their_effects(release, share):
             stamped = decode(command)
             where = f"history {number}, step {step}: {stamped.command}"
             assert encode(stamped) == command, where
-            assert msgspec.msgpack.decode(machine.apply(command)) == msgspec.msgpack.decode(outcome), where
+            assert msgspec.msgpack.decode(machine.apply(command)) == in_todays_words(outcome), where
             assert machine.digest() == digest, where
         assert b"".join(machine.capture().chunks()) == history["state"], f"history {number}"
         loaded = Fsm()

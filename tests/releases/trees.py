@@ -24,8 +24,7 @@ RELEASES = sorted(one.name for one in RECORDS.glob("*"))
 
 def unpack(archive, folder):
     with tarfile.open(fileobj=BytesIO(archive)) as tar:
-        tar.extraction_filter = getattr(tarfile, "tar_filter", None)  # Python has filters since 3.11.4
-        tar.extractall(folder)
+        tar.extractall(folder, filter="tar")
     return folder
 
 
