@@ -8,13 +8,12 @@ import fcntl
 import os
 from collections.abc import Callable
 from pathlib import Path, PurePosixPath
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from cluster.storage.worker import Worker
 
 __all__ = ["RealDisk", "RealFile"]
 
-T = TypeVar("T")
 
 _LOCK = "lock"
 # The folder of files that are appended to and synced all day (see `RealFile`).
@@ -217,7 +216,7 @@ class RealDisk:
             os.close(self._lock_descriptor)
             self._lock_descriptor = None
 
-    def run(self, work: Callable[[], T]) -> asyncio.Future[T]:
+    def run[T](self, work: Callable[[], T]) -> asyncio.Future[T]:
         return self._worker.run(work)
 
     def begin(self, work: Callable[[], object], done: Callable[[BaseException | None], None]) -> None:

@@ -181,7 +181,7 @@ class TcpListener:
     def _accept(self) -> None:
         try:
             connection, address = self._sock.accept()
-        except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+        except BlockingIOError, InterruptedError, ConnectionAbortedError:
             return
         except OSError as error:
             # The process is out of descriptors or memory. Pause, because the connection stays in the kernel's queue and

@@ -8,9 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Protocol, TypeVar
-
-T = TypeVar("T")
+from typing import Protocol
 
 
 class File(Protocol):
@@ -62,7 +60,7 @@ class Disk(Protocol):
 
     def unlock(self) -> None: ...
 
-    def run(self, work: Callable[[], T]) -> Awaitable[T]:
+    def run[T](self, work: Callable[[], T]) -> Awaitable[T]:
         """Run blocking `work` in a thread, in the order of the calls. Await the result once."""
         ...
 

@@ -64,7 +64,7 @@ async def _boot(options: Options, state: ReplicatedState, disk: Disk, snapshot_d
     )
     try:
         return await _restore_from(options, state, snapshot_disk, who, identity.refusal(disk), journal)
-    except (Exception, asyncio.CancelledError):  # GeneratorExit is left out, because nothing may be awaited after it.
+    except Exception, asyncio.CancelledError:  # GeneratorExit is left out, because nothing may be awaited after it.
         with suppress(JournalFailed):  # Everything acknowledged was synced before.
             await journal.close()
         raise

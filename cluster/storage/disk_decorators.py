@@ -4,11 +4,8 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from cluster.ports import Disk, File
-
-T = TypeVar("T")
 
 Observe = Callable[[float], None]
 """A callback that gets the duration of each sync in seconds, even of a failed sync. It runs in the disk's thread."""
@@ -47,7 +44,7 @@ class WrappedDisk:
     def unlock(self) -> None:
         self._disk.unlock()
 
-    def run(self, work: Callable[[], T]) -> Awaitable[T]:
+    def run[T](self, work: Callable[[], T]) -> Awaitable[T]:
         return self._disk.run(work)
 
     def begin(self, work: Callable[[], object], done: Callable[[BaseException | None], None]) -> None:

@@ -185,7 +185,7 @@ class SnapshotStore:
         with contextlib.suppress(OSError):
             await self._disk.run(lambda: self._disk.remove(path))
 
-    async def _in_steps(self, work: Generator[object, None, None], *, throttled: bool = False) -> None:
+    async def _in_steps(self, work: Generator[object], *, throttled: bool = False) -> None:
         """Run a generator's blocking steps in the disk's thread, one at a time."""
         loop = asyncio.get_running_loop()
         end = object()
@@ -199,9 +199,7 @@ class SnapshotStore:
             # Close the generator in the disk's thread, because a step may still run there after a cancellation.
             await self._disk.run(work.close)
 
-    def _encoded(
-        self, path: str, encoder: Encoder, meta: SnapshotMeta, chunks: Iterable[bytes]
-    ) -> Generator[None, None, None]:
+    def _encoded(self, path: str, encoder: Encoder, meta: SnapshotMeta, chunks: Iterable[bytes]) -> Generator[None]:
         """Write the file `path`, synced at each step."""
         file = self._disk.open(path, create=True)
         try:
@@ -221,7 +219,7 @@ class SnapshotStore:
         finally:
             file.close()
 
-    def _verified(self, path: str, expected: SnapshotMeta | None = None) -> Generator[SnapshotMeta | None, None, None]:
+    def _verified(self, path: str, expected: SnapshotMeta | None = None) -> Generator[SnapshotMeta | None]:
         """Read the whole file, yielding None after each step and its header at the end. Raises SnapshotDamaged, also
         for an unreadable file. Without `expected`, the header must fit the file's name.
         """

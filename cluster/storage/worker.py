@@ -13,9 +13,7 @@ from collections.abc import Callable
 from functools import partial
 from queue import SimpleQueue
 from threading import Thread
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 _Tell = Callable[[Any, BaseException | None], None]
 _Job = tuple[asyncio.AbstractEventLoop, Callable[[], Any], _Tell]
@@ -30,7 +28,7 @@ class Worker:
         self._thread: Thread | None = None
         self._stopped = False
 
-    def run(self, work: Callable[[], T]) -> asyncio.Future[T]:
+    def run[T](self, work: Callable[[], T]) -> asyncio.Future[T]:
         """Run `work` after all earlier work; returns its result. Work is done even if its caller was cancelled."""
         loop = asyncio.get_running_loop()
         future: asyncio.Future[T] = loop.create_future()

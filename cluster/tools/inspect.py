@@ -166,7 +166,7 @@ def _read(disk: Disk, number: int, numbers: list[int]) -> tuple[list[Record], Pr
     last = number == numbers[-1]
     try:
         end = None if last or number + 1 not in numbers else read_header(disk, number + 1)[0].previous_end
-    except (JournalError, OSError):
+    except JournalError, OSError:
         end = None  # The error is reported when that segment is read.
     try:
         _, found, size = read_segment(disk, number, end)

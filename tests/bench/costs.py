@@ -30,7 +30,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import replace
 from functools import cache, partial
 from itertools import chain
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 import structlog
@@ -55,8 +55,6 @@ from volstore.http.server.declaration import Endpoint
 from volstore.http.server.router import Route
 from volstore.http.server.server import HttpServer
 from volstore.server import gc_policy
-
-T = TypeVar("T")
 
 SIZES = (60_000, PIECE_BYTES, FULL)
 MOST_TURN = 30.0
@@ -139,7 +137,7 @@ def _reference_work() -> None:
     json.loads(json.dumps([{"ID": f"v{number}", "Size": number} for number in range(1000)]))
 
 
-def longest_turn(loop: TimedLoop, work: Callable[[], T]) -> tuple[float, T]:
+def longest_turn[T](loop: TimedLoop, work: Callable[[], T]) -> tuple[float, T]:
     """Return the longest turn that `work` causes, as a multiple of the reference work, and the result of `work`."""
     _settled(loop)
     loop.worst = 0.0

@@ -51,7 +51,7 @@ async def etcd_leader(session: aiohttp.ClientSession, clients: list[str]) -> str
             try:
                 async with session.post(f"{url}/v3/maintenance/status", json={}) as response:
                     status = await response.json()
-            except (aiohttp.ClientError, ValueError):
+            except aiohttp.ClientError, ValueError:
                 continue
             if status.get("leader") and status["leader"] == status["header"]["member_id"]:
                 return url

@@ -94,7 +94,7 @@ def covers(ours: Any, theirs: Any) -> bool:
     if isinstance(theirs, dict) and isinstance(ours, dict):
         return all(covers(ours.get(key), value) for key, value in theirs.items())
     if isinstance(theirs, list) and isinstance(ours, list):
-        return len(ours) == len(theirs) and all(map(covers, ours, theirs))
+        return len(ours) == len(theirs) and all(map(covers, ours, theirs, strict=False))
     return bool(ours == theirs or not (ours or theirs))
 
 

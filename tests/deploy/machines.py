@@ -16,11 +16,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.process.agents import until
 
-T = TypeVar("T")
 ROOT = Path(__file__).parents[2]
 _BIN = Path(sys.prefix) / "bin"
 _FOLDERS = ("etc", "opt", "var")
@@ -104,7 +103,7 @@ class Machines:
         assert done.returncode == 0, f"{script}\nfailed:\n{done.stdout}"
         return done.stdout
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine in a thread that is in the machines' network."""
 
         def inside() -> T:
@@ -175,7 +174,7 @@ def _descriptors() -> int:
     return len(list(Path("/proc/self/fd").iterdir()))
 
 
-async def _tidily(work: Coroutine[Any, Any, T]) -> T:
+async def _tidily[T](work: Coroutine[Any, Any, T]) -> T:
     """TLS connections close in the background, and the loop must outlast them."""
     before = _descriptors()
     result = await asyncio.wait_for(work, 300)

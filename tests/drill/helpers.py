@@ -16,7 +16,7 @@ def left_of(pid: int) -> list[str]:
     for process in Path("/proc").glob("[0-9]*/cmdline"):
         try:
             arguments = process.read_bytes().decode(errors="replace")
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue
         found += [arguments.replace("\0", " ")] if name in arguments else []
     mounts = Path("/proc/self/mountinfo")

@@ -1,7 +1,7 @@
 """The root file system of the lab's hosts, built once by `python -m tests.hosts.root` or by the first test.
 
-The variable LAB_DEBIAN chooses Debian 12 or 13, and LAB_CACHE names the folder that keeps the root. The hosts borrow the
-Python and the libraries of the tests. Nothing is installed on the machine.
+The variable LAB_DEBIAN chooses Debian 12 or 13, and LAB_CACHE names the folder that keeps the root. The hosts borrow
+the Python and the libraries of the tests. Nothing is installed on the machine.
 """
 
 from __future__ import annotations

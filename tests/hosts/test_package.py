@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.hosts.helpers import typed
-from tests.hosts.host import CHECKOUT
+from tests.hosts.host import CHECKOUT, PYTHON_NAME
 from tests.hosts.lab import until
 from tests.invitations import with_tokens
 from volstore import shipped
@@ -23,7 +23,8 @@ def states(host):
 def install(host, version="1"):
     host.write("/root/package/DEBIAN/control", CONTROL.format(version))
     for script in (CHECKOUT / "deploy/packages/debian").glob("p*"):
-        host.write(f"/root/package/DEBIAN/{script.name}", shipped.with_plugin_units(script.read_text()), "755")
+        text = shipped.with_plugin_units(script.read_text().replace("@PYTHON@", PYTHON_NAME))
+        host.write(f"/root/package/DEBIAN/{script.name}", text, "755")
     host.sh("cd /root; cp --parents /lib/systemd/system/volstore* package; dpkg-deb -b package; dpkg -i package.deb")
 
 
@@ -92,7 +93,22 @@ def test_a_package_that_skips_a_release_is_refused_until_the_old_programs_are_st
     until(lambda: host.run("unset VOLSTORE_ADDR; volstore operator health").returncode == 0, "the cluster is healthy")
 
 
-def test_the_units_start_again_after_a_removal_as_by_an_upgrade_of_debian_and_only_a_purge_disables_them(lab):
+def test_a_package_is_refused_until_the_host_has_a_python_that_the_units_can_run(lab):
+    install(host := lab.host("a"))
+    python = f"/usr/local/bin/{PYTHON_NAME}"
+    host.write("/root/package/DEBIAN/control", CONTROL.format(2))
+    host.sh(f"cd /root; dpkg-deb -b package; mv {python} python; mkdir -p /home/me /srv/closed; chmod 700 /srv/closed")
+    for place in ("/nowhere", "/home/me", "/srv/closed"):
+        host.sh(f"[ ! -d {place} ] || cp /bin/true {place}/python; ln -sf {place}/python {python}")
+        refused = host.run("dpkg -i /root/package.deb")
+        assert (refused.returncode, f"or {python}" in refused.stdout) == (1, True), refused.stdout
+        assert host.sh("dpkg-query -W -f '${Version} ${Status}' volstore") == "1 install ok installed"
+    host.sh(f"mv /root/python {python}; dpkg -i /root/package.deb")
+    assert host.sh("readlink /opt/volstore/python") == f"{python}\n"
+    host.sh("dpkg -r volstore; test ! -L /opt/volstore/python")
+
+
+def test_the_units_start_again_after_a_removal_and_only_a_purge_disables_them(lab):
     install(host := lab.host("a"))
     joining = re.search(
         r"volstore setup node --join \S+", with_tokens(typed(host, f"volstore setup server --host {host.address}"))

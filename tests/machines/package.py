@@ -38,7 +38,8 @@ def of_release(commit, version):
 
 
 def copy(guest, file, to):
-    """The file reaches the guest on a shared disk."""
+    """The package reaches the guest on a shared disk. The guest also gets the Python that the package asks for."""
+    guest.sh(program.LINK_PYTHON)
     with guest.shared_disks[1].open("r+b") as disk:
         size = disk.write(file.read_bytes())
     guest.sh(f"dd if=/dev/disk/by-id/virtio-shared1 bs=1M iflag=direct | head -c {size} >{to}")

@@ -140,7 +140,7 @@ class Replicas:
             script += f"; journalctl --no-pager -o cat -n 20 -u 'volstore*' -u {VOLUME} | cut -c -300"
             try:
                 return f"--- {host.name}\n{host.run(script, timeout=15).stdout}"
-            except (RuntimeError, TimeoutError):
+            except RuntimeError, TimeoutError:
                 return f"--- {host.name} is off, or doesn't answer"
 
         def of_servers():

@@ -94,7 +94,7 @@ def release(commit: str) -> Path:
     """The code of a release, from git's history. The release reports its own version, and not the installed one."""
     try:
         tree = check_out(commit, _folder(), "cluster", "volstore")
-    except (FileNotFoundError, subprocess.CalledProcessError):
+    except FileNotFoundError, subprocess.CalledProcessError:
         pytest.skip(f"there is no git, or no commit {commit} in its history")
     (version,) = (one.version for one in RELEASES if one.commit == commit)
     (about := tree / f"volstore-{version}.dist-info").mkdir()

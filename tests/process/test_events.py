@@ -85,7 +85,7 @@ async def _write(
             async with session.put(f"{node.url}/v1/volume/csi/{id}", json=body) as response:
                 response.raise_for_status()
                 acknowledged[int(response.headers["X-Nomad-Index"])] = id
-        except (aiohttp.ClientError, TimeoutError):
+        except aiohttp.ClientError, TimeoutError:
             turns.release()
         await asyncio.sleep(PACE)
 
@@ -153,6 +153,6 @@ async def _caught_up(session: aiohttp.ClientSession, node: Agent, acknowledged: 
     """Whether the node answers, and is no more than a few commands behind."""
     try:
         _, told = await get(session, f"{node.url}/v1/operator/node")
-    except (aiohttp.ClientError, TimeoutError):
+    except aiohttp.ClientError, TimeoutError:
         return False
     return int(told["fsm_index"]) > max(acknowledged) - 20

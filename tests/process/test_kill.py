@@ -42,7 +42,7 @@ class Writer:
                     else:
                         assert response.status == 503, await response.text()
                         self.unknown.add(volume_id)
-            except (aiohttp.ClientError, ConnectionError):
+            except aiohttp.ClientError, ConnectionError:
                 self.unknown.add(volume_id)
                 return
 

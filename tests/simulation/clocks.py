@@ -156,7 +156,7 @@ class Clocks:
         try:
             async with asyncio.timeout(5):
                 outcome = await server.ask(work)
-        except (Lost, TimeoutError, LogError, NoLeader, ApiError):
+        except Lost, TimeoutError, LogError, NoLeader, ApiError:
             return None
         if outcome is None or outcome.status != 200 or secret_hash in self._unmeasured:
             return None

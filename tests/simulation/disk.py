@@ -11,13 +11,10 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
-from typing import TypeVar
 
 from cluster.ports import File
 from tests.cluster.storage.memory_disk import MemoryDisk, PowerCut
 from tests.simulation.loop import NodeLoop
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -79,7 +76,7 @@ class SimulatedDisk:
         if not self._loop.dead:
             self.storage.unlock()
 
-    def run(self, work: Callable[[], T]) -> asyncio.Future[T]:
+    def run[T](self, work: Callable[[], T]) -> asyncio.Future[T]:
         future: asyncio.Future[T] = self._loop.create_future()
         self._queue.append((work, future))  # type: ignore[arg-type]  # a pair of one T; the queue holds all
         if len(self._queue) == 1:
@@ -124,7 +121,7 @@ class SimulatedDisk:
         if self._queue:
             self._begin()
 
-    def _guard(self, operation: Callable[[], T]) -> T:
+    def _guard[T](self, operation: Callable[[], T]) -> T:
         try:
             return operation()
         except PowerCut:
@@ -157,7 +154,7 @@ class _LiveFile:
     def close(self) -> None:
         self._file.close()
 
-    def _do(self, operation: Callable[[], T]) -> T:
+    def _do[T](self, operation: Callable[[], T]) -> T:
         if self._face._loop.dead:
             raise PowerCut
         return self._face._guard(operation)

@@ -13,11 +13,9 @@ from asyncio import events
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextvars import Context, copy_context
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from msgspec import Struct
-
-T = TypeVar("T")
 
 BUSY = 100_000
 """More steps than this within one virtual second mean an endless loop. Some 700 rounds go through a log in that time,
@@ -155,7 +153,7 @@ class NodeLoop:
     def create_future(self) -> asyncio.Future[Any]:
         return asyncio.Future(loop=self.face)
 
-    def create_task(
+    def create_task[T](
         self, coro: Coroutine[Any, Any, T], *, name: str | None = None, context: Context | None = None
     ) -> asyncio.Task[T]:
         task = asyncio.Task(coro, loop=self.face, name=name or "task", context=context)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from random import Random
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from cluster.api import LogError, Member, NoLeader
 from cluster.log import ReplicatedLog
@@ -24,7 +24,6 @@ from volstore.server.server import WatchedFsm
 if TYPE_CHECKING:
     from tests.simulation.world import World
 
-T = TypeVar("T")
 
 _SUPERVISOR_WAITS = 1.0
 """Seconds after which a process that ended by itself is started again."""
@@ -314,7 +313,7 @@ class Server:
 
     # Requests of clients, on the world's loop.
 
-    async def ask(self, work: Callable[[ReplicatedLog], Awaitable[T]]) -> T:
+    async def ask[T](self, work: Callable[[ReplicatedLog], Awaitable[T]]) -> T:
         """Have the process do something and bring its answer back. Raises Lost when it ends, or isn't there.
 
         If the caller is cancelled, so is the work in the process.

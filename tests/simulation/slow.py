@@ -79,7 +79,7 @@ async def crowd(world: World, fault: Fault) -> None:
     try:
         async with asyncio.timeout(2 * _CROWD_PATIENCE):
             await server.ask(work)
-    except (Lost, TimeoutError, LogError):
+    except Lost, TimeoutError, LogError:
         return
 
 

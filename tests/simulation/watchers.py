@@ -111,7 +111,7 @@ class Watchers:
         try:
             async with asyncio.timeout(patience + _GRACE if hangs_up is None else hangs_up):
                 reply = await server.ask(work)
-        except (Lost, LogError, NoLeader, ApiError):
+        except Lost, LogError, NoLeader, ApiError:
             return None
         except TimeoutError:
             if hangs_up is not None:

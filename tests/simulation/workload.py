@@ -209,7 +209,7 @@ class Workload:
         try:
             async with asyncio.timeout(patience + 2):
                 value = await server.ask(work)
-        except (Lost, TimeoutError, NoLeader, LogError, ApiError):
+        except Lost, TimeoutError, NoLeader, LogError, ApiError:
             return
         self.answered += 1
         self.histories[key].append(Operation(start, world.scheduler.now, ("read",), value))
@@ -230,7 +230,7 @@ class Workload:
         try:
             async with asyncio.timeout(5):
                 await server.ask(work)
-        except (Lost, TimeoutError):
+        except Lost, TimeoutError:
             return
 
     def judge(self) -> None:

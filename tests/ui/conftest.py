@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, TypeVar
+from typing import Any
 
 import aiohttp
 import pytest
@@ -18,8 +18,6 @@ from tests.chromium import launched
 from tests.process.agents import Agent, agents, formed
 from tests.ui.fleet import fill
 from tests.ui.tabs import Tabs
-
-T = TypeVar("T")
 
 STRANGER = "evil.example"
 """The name of somebody else's site, which leads to this machine."""
@@ -34,7 +32,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     item.add_marker(pytest.mark.xdist_group("console"))
 
 
-def run(work: Callable[[aiohttp.ClientSession], Coroutine[Any, Any, T]]) -> T:
+def run[T](work: Callable[[aiohttp.ClientSession], Coroutine[Any, Any, T]]) -> T:
     """Run a coroutine with a session in a thread. Returns its result."""
 
     async def whole() -> T:

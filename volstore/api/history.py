@@ -151,7 +151,7 @@ def moment(text: str, name: str) -> Moment:
         below = _NANOSECONDS.search(text)  # datetime keeps only microseconds, so the nanoseconds are read separately.
         nanoseconds = int(below[1].ljust(3, "0")) if below else 0
         return Moment(None, (date - _EPOCH) // timedelta(microseconds=1) * 1000 + nanoseconds)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise ApiError(
             400,
             f'Invalid {name}: "{http.printable(text, 64)}"; '

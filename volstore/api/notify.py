@@ -62,7 +62,7 @@ def _read(call: http.Call, body: http.Object[dict[str, str]]) -> dict[str, str]:
 def _is_url(text: str) -> bool:
     try:
         has_host = bool(URL(text).host)
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return False
     return has_host and text.startswith(("https://", "http://")) and text.isprintable() and " " not in text
 

@@ -144,7 +144,7 @@ def peek(head: bytes) -> BackupMeta:
     try:
         plain = zlib.decompressobj(wbits=31).decompress(head, _LARGEST_TEXT)
         entry = tarfile.TarInfo.frombuf(plain[: tarfile.BLOCKSIZE], "ascii", "replace")
-    except (zlib.error, tarfile.TarError):
+    except zlib.error, tarfile.TarError:
         raise BadBackup("this is not a backup of volstore") from None
     if entry.name != _META:
         raise BadBackup(f"the backup doesn't begin with {_META}")

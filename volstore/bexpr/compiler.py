@@ -405,7 +405,7 @@ class _Compiler:
         def directly(row: Any) -> bool:
             try:
                 value = get(row)
-            except (LookupError, TypeError):
+            except LookupError, TypeError:
                 return looked_up(row)
             return prepared(value)
 
@@ -450,7 +450,7 @@ class _Compiler:
         def found(row: Any) -> Found:
             try:
                 return schema, get(row)
-            except (LookupError, TypeError):
+            except LookupError, TypeError:
                 return settled(*look(row))
 
         return found

@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable
 from enum import Enum
 from functools import wraps
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import Struct
 
@@ -233,10 +233,7 @@ class Reader:
         return f"{line}:{column} ({len(self.text[:pos].encode())})"
 
 
-R = TypeVar("R", bound=Reader)
-
-
-def rule(read: Callable[[R], Any]) -> Callable[[R], Any]:
+def rule[R: Reader](read: Callable[[R], Any]) -> Callable[[R], Any]:
     """Decorator of rules: caches the result at each position, so that alternatives with the same beginning cost
     nothing. A failed rule consumes nothing.
     """

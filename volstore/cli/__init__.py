@@ -178,7 +178,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except ClientError as error:
         complain(f"Error: {error}")
         return 1
-    except (click.Abort, KeyboardInterrupt):
+    except click.Abort, KeyboardInterrupt:
         return 130
     except BrokenPipeError:  # The reader has closed the pipe, as `head` does.
         _give_up_output()

@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from http import HTTPStatus
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
 
 import click
@@ -34,8 +34,6 @@ if TYPE_CHECKING:
 
 # `volstore operator snapshot` saves, inspects and restores a backup file.
 
-
-T = TypeVar("T")
 
 BUILDING = 660.0
 """The command waits so many seconds for a server that builds an earlier state from its log."""
@@ -136,7 +134,7 @@ def _of_past(client: SyncClient, path: str) -> tuple[bytes, Headers]:
     return ask_far_back(client, lambda patient: patient.transfer("GET", path))
 
 
-def ask_far_back(client: SyncClient, ask: Callable[[SyncClient], T]) -> T:
+def ask_far_back[T](client: SyncClient, ask: Callable[[SyncClient], T]) -> T:
     """Call `ask` with this server, and then with the other members, until the log of one reaches back far enough.
     Raises ClientError."""
     try:

@@ -12,7 +12,7 @@ import time
 from dataclasses import asdict, replace
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 from click.core import ParameterSource
@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from volstore.drill.scenario import Scenario, Step
     from volstore.drill.targets.target import Fault, Target
 
-T = TypeVar("T")
 
 DEFAULT_SCENARIO = "leader-kill"
 REPLICATED = "replicated-failover"
@@ -379,7 +378,7 @@ def _report(scenario: str, figures: dict[str, Any], checks: Sequence[Check], fol
     return 0 if passed else 1
 
 
-def _interruptibly(
+def _interruptibly[T](
     rehearse: Callable[[], Coroutine[Any, Any, T]], folder: Path, state: str = "everything is healed and stopped"
 ) -> T:
     """Run the drill so that the first signal cancels it, and further signals don't disturb its clean-up. Raises Exit

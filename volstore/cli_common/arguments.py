@@ -15,7 +15,7 @@ from datetime import datetime, time, timedelta
 from fnmatch import fnmatch
 from itertools import islice
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 from click.shell_completion import CompletionItem
@@ -36,7 +36,6 @@ from volstore.cli_common.output import FORMS, Failed, complain, echo, read_form,
 from volstore.client import ClientError, Connection, SyncClient, from_environment
 from volstore.common.text_files import Unreadable, decode
 
-T = TypeVar("T")
 _LONGEST_SENTENCE = 10_000
 HELP_OPTIONS = {"help_option_names": ["-h", "--help"]}
 MAX_FILE_BYTES = 4 << 20
@@ -495,7 +494,7 @@ def complete_ids(path: str, *, prefixes: bool = True, **parameters: str) -> Call
             client = SyncClient(_connection(ctx.params), timeout=1.0, patience=0)
             listed = client.get(path, prefix=incomplete if prefixes else "", **parameters)
         # Errors are dropped, because a message would end up in the middle of the user's command line.
-        except (ClientError, Failed):
+        except ClientError, Failed:
             return []
         return [CompletionItem(item["ID"]) for item in listed if item["ID"].startswith(incomplete)]
 
@@ -549,7 +548,7 @@ def read_file(file: str, most: int = MAX_FILE_BYTES) -> tuple[str, str]:
         raise Failed(f"Failed to read {name}: {error}") from None
 
 
-def read_parsed(file: str, parse: Callable[[str, str], T], most: int = MAX_FILE_BYTES) -> T:
+def read_parsed[T](file: str, parse: Callable[[str, str], T], most: int = MAX_FILE_BYTES) -> T:
     """Read a file as `read_file` does, and parse it with a parser from `text_files`. Raises Failed."""
     try:
         return parse(*read_file(file, most))

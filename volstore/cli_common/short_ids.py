@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from volstore.cli_common.output import Failed
 from volstore.client import HttpError, SyncClient
-
-T = TypeVar("T")
 
 
 def only_one(what: str, given: str, ids: Iterable[str]) -> str | None:
@@ -20,7 +18,7 @@ def only_one(what: str, given: str, ids: Iterable[str]) -> str | None:
     return found[0] if found else None
 
 
-def with_whole_id(given: str, do: Callable[[str], T], find: Callable[[str], str | None]) -> T:
+def with_whole_id[T](given: str, do: Callable[[str], T], find: Callable[[str], str | None]) -> T:
     """Call `do` with the given ID. If no such object exists, call it again with the whole ID that `find` returns. In
     this order, a whole ID needs only one request, and no right to list."""
     try:

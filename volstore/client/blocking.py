@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from http.client import HTTPResponse
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self
 
-from volstore.client.client import PATIENCE, TIMEOUT, Client, Kind, Mode, Progress
+from volstore.client.client import PATIENCE, TIMEOUT, Client, Mode, Progress
 from volstore.client.connection import Connection, from_environment, ports_of, servers_of
 from volstore.client.errors import Unreachable
 from volstore.client.exchange import WARNING, Answer, Headers, Request, accepted, request_of
@@ -19,9 +19,7 @@ from volstore.client.members import MEMBERS, connections
 from volstore.client.over_http_client import OverHttpClient, result_of
 
 if TYPE_CHECKING:
-    from volstore.client.rows import Backup, Copies, KeptVolume, Operation, Service, Snapshot, Usage, Volume
-
-T = TypeVar("T")
+    from volstore.client.rows import Backup, Copies, KeptVolume, Operation, Row, Service, Snapshot, Usage, Volume
 
 
 class SyncClient:
@@ -53,16 +51,16 @@ class SyncClient:
         """Whether the last answer came from volstore, and not from Nomad."""
         return self._client.of_volstore
 
-    def read(self, kind: type[Kind], id: str, *, namespace: str = "") -> Kind:
+    def read[Kind: Row](self, kind: type[Kind], id: str, *, namespace: str = "") -> Kind:
         return result_of(self._client.read(kind, id, namespace=namespace))
 
-    def find(self, kind: type[Kind], **filters: str) -> list[Kind]:
+    def find[Kind: Row](self, kind: type[Kind], **filters: str) -> list[Kind]:
         return result_of(self._client.find(kind, **filters))
 
-    def watch(self, kind: type[Kind], id: str, *, namespace: str = "") -> Iterator[Kind | None]:
+    def watch[Kind: Row](self, kind: type[Kind], id: str, *, namespace: str = "") -> Iterator[Kind | None]:
         return _each(self._client.watch(kind, id, namespace=namespace))
 
-    def watch_all(self, kind: type[Kind], **filters: str) -> Iterator[list[Kind]]:
+    def watch_all[Kind: Row](self, kind: type[Kind], **filters: str) -> Iterator[list[Kind]]:
         return _each(self._client.watch_all(kind, **filters))
 
     def register(
@@ -284,7 +282,7 @@ def members_of(client: SyncClient) -> dict[str, SyncClient]:
     return {name: SyncClient(connection, patience=0) for name, connection in found.items()}
 
 
-def _each(changes: AsyncGenerator[T]) -> Iterator[T]:
+def _each[T](changes: AsyncGenerator[T]) -> Iterator[T]:
     try:
         while True:
             yield result_of(anext(changes))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, Self
 from urllib.parse import quote
 
 from volstore.client.connection import Connection, from_environment, servers_of, tls_context
@@ -27,7 +27,6 @@ from volstore.protocol.refusals import NO_CLAIM, REASON_HEADER, reason_in
 if TYPE_CHECKING:
     from volstore.client.rows import Backup, Copies, KeptVolume, Operation, Row, Service, Snapshot, Usage, Volume
 
-Kind = TypeVar("Kind", bound="Row")
 Mode = Literal["read", "write"]
 Progress = Callable[["Operation"], None]
 
@@ -103,11 +102,11 @@ class Client:
         """Whether the last answer came from volstore, and not from Nomad."""
         return self._members.of_volstore
 
-    async def read(self, kind: type[Kind], id: str, *, namespace: str = "") -> Kind:
+    async def read[Kind: Row](self, kind: type[Kind], id: str, *, namespace: str = "") -> Kind:
         """Read one row, as in `read(Volume, "db1")`. Raises HttpError 404 if there is none."""
         return kind.read(await self.request("GET", kind.PATH + segment(id), _within(namespace)))
 
-    async def find(self, kind: type[Kind], **filters: str) -> list[Kind]:
+    async def find[Kind: Row](self, kind: type[Kind], **filters: str) -> list[Kind]:
         """Return all rows that the API's parameters select, as in `find(Volume, plugin_id="ebs", prefix="db")`.
 
         With `per_page`, the rows are fetched page by page.
@@ -120,7 +119,7 @@ class Client:
             if not filters["next_token"]:
                 return rows
 
-    async def watch(self, kind: type[Kind], id: str, *, namespace: str = "") -> AsyncGenerator[Kind | None]:
+    async def watch[Kind: Row](self, kind: type[Kind], id: str, *, namespace: str = "") -> AsyncGenerator[Kind | None]:
         """Yield the present row, and then the row after each change. Yields None while the row doesn't exist. States
         that last only briefly may be left out."""
         last: Any = object()
@@ -129,7 +128,7 @@ class Client:
                 last = found
                 yield None if found is None else kind.read(found)
 
-    async def watch_all(self, kind: type[Kind], **filters: str) -> AsyncGenerator[list[Kind]]:
+    async def watch_all[Kind: Row](self, kind: type[Kind], **filters: str) -> AsyncGenerator[list[Kind]]:
         """Yield the result of `find`, now and after each change. With `per_page`, only one page is watched. A server
         that can do so sends only the changes of the list."""
         later = _NONE if _WITHOUT_CHANGES & filters.keys() else kind.CHANGES
@@ -617,5 +616,5 @@ def _facts_path(volume_id: str) -> str:
     return f"/v1/volume/csi/{segment(volume_id)}/facts"
 
 
-def _by_key(rows: list[Kind]) -> dict[tuple[str, str], Kind]:
+def _by_key[Kind: "Row"](rows: list[Kind]) -> dict[tuple[str, str], Kind]:
     return {(getattr(row, "namespace", ""), row.id): row for row in rows}

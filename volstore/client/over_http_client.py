@@ -15,7 +15,7 @@ from http.client import (
     HTTPSConnection,
     RemoteDisconnected,
 )
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from volstore.client.connection import Connection, tls_context
@@ -24,8 +24,6 @@ from volstore.client.exchange import CONNECTING, Answer, Request
 
 if TYPE_CHECKING:
     import ssl
-
-T = TypeVar("T")
 
 
 class OverHttpClient:
@@ -75,7 +73,7 @@ class OverHttpClient:
         return HTTPSConnection(host, port, timeout=seconds, context=self._tls)
 
 
-def result_of(coroutine: Coroutine[Any, Any, T]) -> T:
+def result_of[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine without an event loop, and return its result. The coroutine must await nothing but this
     transport, which never suspends."""
     try:

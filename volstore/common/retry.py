@@ -5,9 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +40,7 @@ class Retry:
         self.failures = 0
 
 
-async def until_done(work: Callable[[], Awaitable[T]], passing: type[Exception], backoff: Backoff) -> T:
+async def until_done[T](work: Callable[[], Awaitable[T]], passing: type[Exception], backoff: Backoff) -> T:
     """Repeat `work` for as long as it raises `passing`, and return its result. Other exceptions reach the caller."""
     retry = Retry(backoff)
     while True:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import KW_ONLY, dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from volstore.core.acl.callers import Rights
 from volstore.core.rules import Refusal, Result
@@ -23,11 +23,8 @@ class Command(Frozen, frozen=True):
     """The base of all commands."""
 
 
-C = TypeVar("C", bound=Command)
-
-
 @dataclass(slots=True)
-class Declaration(Generic[C]):
+class Declaration[C: Command]:
     """All facts about one kind of command. Creating a declaration enters it in DECLARATIONS.
 
     Most commands need none of the last three fields. If callers without a management token may send a command that has

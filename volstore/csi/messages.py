@@ -76,7 +76,7 @@ class Message:
         for name, item in value.items():
             try:
                 built.MergeFrom(self._class(**{name: item}))
-            except (TypeError, ValueError, AttributeError):  # the library's text may quote the value
+            except TypeError, ValueError, AttributeError:  # the library's text may quote the value
                 raise WireError(f"{name}: there is no such field, or the value doesn't fit it") from None
         data: bytes = built.SerializeToString(deterministic=True)
         return data
@@ -86,7 +86,7 @@ class Message:
         plugins."""
         try:
             return _as_dict(self._class.FromString(data))
-        except (message.DecodeError, UnicodeDecodeError):
+        except message.DecodeError, UnicodeDecodeError:
             raise WireError("it is cut off, or no protobuf message of this type") from None
 
 

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from volstore.csi.serving import Refusal
 
 _AFTER = "after:"
 """A page's token is this prefix and the page's last ID, so the token stays valid while volumes come and go."""
-_Item = TypeVar("_Item")
 
 
 class Unsupported(Refusal):
@@ -75,7 +74,7 @@ def segments_of(topology: dict[str, Any]) -> dict[str, str]:
     return {key.lower(): value for key, value in topology.get("segments", {}).items()}
 
 
-def page(request: dict[str, Any], items: Mapping[str, _Item], entry: Callable[[_Item], object]) -> dict[str, Any]:
+def page[Item](request: dict[str, Any], items: Mapping[str, Item], entry: Callable[[Item], object]) -> dict[str, Any]:
     """The answer to a list's request. `items` are by ID, in order. Raises Refusal."""
     most, token = request.get("max_entries", 0), request.get("starting_token") or _AFTER
     if most < 0:

@@ -10,13 +10,12 @@ import asyncio
 import threading
 from collections.abc import Callable, Hashable
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 _running: dict[Hashable, Future[Any]] = {}
 
 
-def start(work: Callable[[], T]) -> Future[T]:
+def start[T](work: Callable[[], T]) -> Future[T]:
     """Begin the work. It goes on to its end even if the future is cancelled."""
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()
@@ -31,7 +30,7 @@ def start(work: Callable[[], T]) -> Future[T]:
     return future
 
 
-async def shared(call: Callable[..., T], *arguments: Hashable) -> T:
+async def shared[T](call: Callable[..., T], *arguments: Hashable) -> T:
     """Make a call that may hang, or join an equal call that still runs. So a device that doesn't answer takes only one
     thread, however often its caller tries again."""
     for ended in [key for key, future in _running.items() if future.done()]:
@@ -42,7 +41,7 @@ async def shared(call: Callable[..., T], *arguments: Hashable) -> T:
     return result
 
 
-async def stoppable(work: Callable[[threading.Event], T]) -> T:
+async def stoppable[T](work: Callable[[threading.Event], T]) -> T:
     """Run the work, and return its result. Cancelling the call sets the work's event, and waits until the work has
     stopped, so that the caller can then remove what the work has made."""
     stop = threading.Event()

@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine, Iterator, Sequence
 from dataclasses import asdict, dataclass, replace
 from importlib.metadata import version
 from random import Random
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from volstore.drill.checks.final_state import Final, read_finals
 from volstore.drill.checks.outage import outages
@@ -182,8 +182,6 @@ WHOLE_WITHIN = 60.0
 """Seconds in which the cluster must be healthy after a fault is healed."""
 _TICK = 0.25
 
-T = TypeVar("T")
-
 
 class Watcher(Protocol):
     """The display of a running drill."""
@@ -231,7 +229,7 @@ def possible(gauntlet: Gauntlet, target: Target) -> list[FaultKind]:
     ]
 
 
-async def _finish(ending: Coroutine[Any, Any, T]) -> T:
+async def _finish[T](ending: Coroutine[Any, Any, T]) -> T:
     """Run `ending` to its end even if this task is cancelled, because a second Ctrl-C must not leave
     anything broken.
     """

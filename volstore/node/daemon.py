@@ -395,7 +395,7 @@ def _lock(directory: Path, setting: str) -> int:
         # Children don't inherit this kind of lock. With flock, a child that hangs on a dead file server would keep the
         # lock after this process has ended.
         fcntl.lockf(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except (BlockingIOError, PermissionError):
+    except BlockingIOError, PermissionError:
         os.close(descriptor)
         raise RunsAlready(
             f"another node agent runs with {directory}: stop it, or give this one another {setting}"

@@ -96,7 +96,7 @@ def last_way() -> Way | None:
         return None
     try:
         return msgspec.json.decode(file.read_bytes(), type=Way)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None
 
 

@@ -55,7 +55,7 @@ def damaged_device(*paths: Path) -> str:
 def _trouble() -> str:
     try:
         return DISK_TROUBLE.read_text()
-    except (FileNotFoundError, PermissionError):
+    except FileNotFoundError, PermissionError:
         return ""
 
 

@@ -62,7 +62,7 @@ def matcher(patterns: Collection[str]) -> Callable[[list[str]], bool]:
     def fits(path: list[str]) -> bool:
         return any(
             (len(path) == len(names) if is_from_top else len(path) >= len(names))
-            and all(map(fnmatchcase, reversed(path), reversed(names)))
+            and all(map(fnmatchcase, reversed(path), reversed(names), strict=False))
             for is_from_top, names in parsed
         )
 

@@ -61,7 +61,7 @@ class Agent:
                             return
             except control_socket.Refused as error:
                 raise Failed(f"Error: {error}") from None
-            except (FileNotFoundError, ConnectionError, BlockingIOError):
+            except FileNotFoundError, ConnectionError, BlockingIOError:
                 yield {"Kind": "absent", "Text": f"no node agent answers at {self._socket_path}"}
             except OSError as error:
                 raise Failed(

@@ -147,7 +147,7 @@ class Engines:
                 shown = json_in(await self.ask(engine, "image", "inspect", id))[0]
                 settings = [(shown.get("Config") or {}).get(key) or [] for key in ("Env", "Entrypoint", "Cmd")]
                 content = [shown["RootFS"]["Layers"], datetime.fromisoformat(shown["Created"]).timestamp(), settings]
-            except (OSError, ValueError, LookupError, TypeError):  # A container's image may have been deleted.
+            except OSError, ValueError, LookupError, TypeError:  # A container's image may have been deleted.
                 return id
             news.digests[id] = hashlib.sha256(json.dumps(content).encode()).hexdigest()[:32]
         return news.contents.get(news.digests[id], id)

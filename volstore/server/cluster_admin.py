@@ -9,7 +9,7 @@ import os
 import time as clock
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 import structlog
 
@@ -170,8 +170,6 @@ async def ask_to_be_added(
 
 # The administration of a server that has started.
 
-
-T = TypeVar("T")
 
 _REPLAY_SECONDS = 600.0
 
@@ -427,7 +425,7 @@ class LogAdmin:
         if self._log.status().role is not Role.LEADER:
             raise LeadershipMoved
 
-    async def _changed(self, change: Coroutine[Any, Any, T]) -> T:
+    async def _changed[T](self, change: Coroutine[Any, Any, T]) -> T:
         """Make a change of the cluster, and return its result. Raises LeadershipMoved if this server doesn't lead, and
         ApiError 409 if the log refuses the change."""
         try:

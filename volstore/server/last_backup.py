@@ -22,7 +22,7 @@ def read(data_dir: Path) -> float | None:
     """Return the date in seconds since 1970. A missing or damaged file gives None, so that health asks for a backup."""
     try:
         return int((data_dir / FILE).read_bytes()) / 1000
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

@@ -137,7 +137,7 @@ def _pinned_authority(token: JoinToken) -> tuple[x509.Certificate, float]:
             unanswered += 1
             if url != urls(token.servers)[-1]:
                 complain(f"Trying the token's next server: {error}")
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             reasons.append(f"{url} is no server of volstore")
     advice = (
         f". A token names only the servers that the cluster had when it was made ({', '.join(token.servers)}). Start "

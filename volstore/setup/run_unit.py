@@ -95,7 +95,7 @@ def install_line(namespace: str, volume: str) -> str:
     try:
         file = RunUnit(namespace, volume).file
         text = file.read_text() if is_marked(file) else ""
-    except (Failed, OSError, ValueError):  # The name is too long for a unit, or the file can't be read.
+    except Failed, OSError, ValueError:  # The name is too long for a unit, or the file can't be read.
         return ""
     directory, command = (re.search(rf"^{key}=(.*)", text, re.MULTILINE) for key in ("WorkingDirectory", "ExecStart"))
     if directory is None or command is None:
@@ -183,7 +183,7 @@ class RunUnit:
         try:
             line = (process / "cmdline").read_bytes()
             return line.endswith(os.fsencode("\0".join([*command, ""]))) and (process / "cwd").samefile(directory)
-        except (FileNotFoundError, ProcessLookupError):  # The unit has no process.
+        except FileNotFoundError, ProcessLookupError:  # The unit has no process.
             return False
 
     def restart(self) -> None:

@@ -204,7 +204,7 @@ def read_key(path: Path) -> ec.EllipticCurvePrivateKey:
         key = serialization.load_pem_private_key(path.read_bytes(), None)
     except OSError as error:
         raise CertificateError(f"can't read {path}: {error.strerror}") from None
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         raise CertificateError(f"{path} holds no private key in PEM that can be used without a password") from None
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise CertificateError(f"the key in {path} isn't the key of the authority or of a certificate of volstore")
@@ -227,7 +227,7 @@ def public_key_in(pem: bytes, source: object) -> ec.EllipticCurvePublicKey:
     try:
         is_certificate = b"-----BEGIN CERTIFICATE-----" in pem
         key = x509.load_pem_x509_certificate(pem).public_key() if is_certificate else load_pem_public_key(pem)
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         raise CertificateError(f"{source} holds neither a public key nor a certificate in PEM") from None
     if not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
         raise CertificateError(f"{source} holds another kind of key than EC P-256")
@@ -292,7 +292,7 @@ def hosts_of(certificate: x509.Certificate) -> list[str]:
 def _signed(below: x509.Certificate, above: x509.Certificate) -> bool:
     try:
         below.verify_directly_issued_by(above)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+    except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
         return False
     return True
 

@@ -828,13 +828,13 @@ export interface ServerStatus {
   last_sync_age: number
   renews: boolean
   renewal_fault: string
-  safeguards?: Record<string, string>
+  safeguards: Record<string, string>
   heartbeat_interval: number
   election_timeout_min: number
   slow_syncs: number
   election_timeout_max: number
   notify_program: string
-  notify_faults?: Record<string, string>
+  notify_faults: Record<string, string>
   reload_fault: string
   authorities: string[]
   authority: string

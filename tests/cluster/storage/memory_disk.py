@@ -11,9 +11,7 @@ import asyncio
 import errno
 from collections.abc import Callable
 from random import Random
-from typing import TypeVar
 
-T = TypeVar("T")
 SECTOR = 512
 
 
@@ -244,7 +242,7 @@ class MemoryDisk:
 
         asyncio.get_running_loop().create_task(self.run(work)).add_done_callback(ended)
 
-    async def run(self, work: Callable[[], T]) -> T:
+    async def run[T](self, work: Callable[[], T]) -> T:
         async with self._turn:
             await asyncio.sleep(self.delay)
             return work()

@@ -119,7 +119,7 @@ class Site:
             script = "cat /proc/drbd; journalctl --no-pager -o short-precise --no-hostname -n 150 | cut -c -400"
             try:
                 return f"--- {host.name}\n{host.run(script, timeout=60).stdout}"
-            except (RuntimeError, TimeoutError):
+            except RuntimeError, TimeoutError:
                 return f"--- {host.name} is off, or doesn't answer"
 
         asking = (

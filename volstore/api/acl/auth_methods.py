@@ -218,7 +218,7 @@ def _check_config(kind: str, config: MethodConfig) -> None:
     for pem in filter(None, (config.jwks_ca, *config.discovery_ca)):
         try:
             ssl.create_default_context(cadata=pem)
-        except (ssl.SSLError, ValueError):
+        except ssl.SSLError, ValueError:
             raise ValueError("a certificate authority isn't in PEM form") from None
     for algorithm in config.algorithms:
         if algorithm not in ALGORITHMS:

@@ -70,7 +70,7 @@ class DateSchema:
             raise http.SchemaError('expected a date like "2030-01-31T08:00:00Z"')
         try:
             seconds = datetime.fromisoformat(found[1] + found[3].replace("Z", "+00:00")).timestamp()
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             raise http.SchemaError("there is no such date") from None
         return int(seconds) * 10**9 + int((found[2] or "").ljust(9, "0"))
 

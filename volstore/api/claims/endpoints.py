@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from contextlib import nullcontext
 from functools import partial
 from itertools import chain
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import Struct
 
@@ -35,8 +35,6 @@ from volstore.core.volumes.rows import Volume
 from volstore.core.wording import for_people
 from volstore.http import toolkit as http
 from volstore.protocol.refusals import LEAVING, NO_CLAIM, NOT_YET, REASON_HEADER, reason_in
-
-C = TypeVar("C", bound=Command)
 
 _WHOLE_ID = "; give the whole ID"
 
@@ -174,7 +172,7 @@ async def _claim(call: http.Call) -> http.Reply:
     return reply
 
 
-async def _commit_repeatable(
+async def _commit_repeatable[C: Command](
     call: http.Call,
     command: C,
     check: Callable[[State, C], Refusal | None],

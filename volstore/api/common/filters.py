@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from functools import lru_cache
 from operator import attrgetter
 from types import NoneType, UnionType
-from typing import Any, TypeVar, Union, get_args, get_origin
+from typing import Any, Union, get_args, get_origin
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -22,8 +22,6 @@ from volstore.bexpr import EvaluationError, Predicate, SyntaxFault
 from volstore.bexpr import schema as filter_schema
 from volstore.core.store.errors import ApiError
 from volstore.http import toolkit as http
-
-T = TypeVar("T")
 
 BETWEEN_LOOKS = 16
 """The clock is checked after so many comparisons. A filter with blocks or patterns checks it after every second row."""
@@ -72,7 +70,7 @@ def _compiled(text: str, schema: filter_schema.Record) -> Predicate | SyntaxFaul
         return fault
 
 
-async def chosen(rows: Sequence[T], test: Callable[[T], bool], predicate: Predicate, most: int) -> list[T]:
+async def chosen[T](rows: Sequence[T], test: Callable[[T], bool], predicate: Predicate, most: int) -> list[T]:
     """Find the first `most` rows that pass `test`, which evaluates `predicate`. The rows must be frozen, because other
     tasks run meanwhile. Raises ApiError 400."""
     comparisons = predicate.comparisons

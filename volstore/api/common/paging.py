@@ -10,7 +10,7 @@ import heapq
 import sys
 from collections.abc import Callable, Iterable
 from itertools import islice
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from msgspec import Struct
 
@@ -19,8 +19,6 @@ from volstore.api.common.views import encode_into
 from volstore.bexpr.schema import Record
 from volstore.core.store.errors import ApiError
 from volstore.http import toolkit as http
-
-Row = TypeVar("Row")
 
 RENDERED, RENDERED_BYTES = 500, 256 * 1024
 """After rendering so many rows, or about so many bytes, a request lets other tasks run. That is 1 to 3 ms of work."""
@@ -90,7 +88,7 @@ def _index_and_id(token: str) -> tuple[int, str]:
     return int(index), id
 
 
-async def answer(
+async def answer[Row](
     rows: Iterable[Row],
     want: PageRequest,
     order: Order,
@@ -126,7 +124,7 @@ async def answer(
     return http.Reply(json=http.Json(await rendered([shown(row)] for row in found)), headers=headers)
 
 
-async def picked(rows: list[Row], test: Callable[[Row], bool]) -> list[Row]:
+async def picked[Row](rows: list[Row], test: Callable[[Row], bool]) -> list[Row]:
     """Find the rows that pass a cheap test, in slices."""
     found: list[Row] = []
     for start in range(0, len(rows), SORTED):
@@ -136,7 +134,7 @@ async def picked(rows: list[Row], test: Callable[[Row], bool]) -> list[Row]:
     return found
 
 
-async def in_order(
+async def in_order[Row](
     rows: list[Row], key: Callable[[Row], Any], most: int = sys.maxsize, *, reverse: bool = False
 ) -> list[Row]:
     """Sort the rows by `key`, in slices, and return the first `most`."""
@@ -155,7 +153,7 @@ async def in_order(
     return found
 
 
-def itself(row: Row) -> Row:
+def itself[Row](row: Row) -> Row:
     """Return the row itself. Pass this as `seen` if the filter's schema describes the row, and not its view."""
     return row
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property, partial
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from msgspec import Struct
 
@@ -21,10 +21,8 @@ from volstore.core.acl.callers import Rights
 from volstore.core.acl.rights import Acl
 from volstore.core.commands import Command
 from volstore.core.state import State
-from volstore.core.store.rows import Row, RowChanged
+from volstore.core.store.rows import RowChanged
 from volstore.http import toolkit as http
-
-Found = TypeVar("Found", covariant=True)
 
 Answer = Callable[[State], Awaitable[http.Reply]]
 """This makes a query's answer, and may raise NotFound. It must read the state before its first await, so that the
@@ -80,7 +78,7 @@ class Right(http.Need, frozen=True):
 MANAGEMENT = Right()
 
 
-class Readable(Protocol[Found]):
+class Readable[Found](Protocol):
     """What the API needs from a table. `core.store.rows.Rows` provides it."""
 
     @property
@@ -98,7 +96,7 @@ def _what_happened(event: RowChanged[Any]) -> str:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Events(Generic[Row]):
+class Events[Row: Struct]:
     """Says how a resource appears in the event stream."""
 
     topic: str
@@ -119,7 +117,7 @@ class Events(Generic[Row]):
 
 
 @dataclass(frozen=True, kw_only=True)
-class Search(Generic[Row]):
+class Search[Row: Struct]:
     """Says how a resource appears in searches."""
 
     context: str
@@ -133,7 +131,7 @@ class Search(Generic[Row]):
 
 
 @dataclass(frozen=True, kw_only=True)
-class Resource(Generic[Row]):
+class Resource[Row: Struct]:
     """The declaration of a kind of object. Its endpoints use the methods `read` and `list` as their `ask`. An endpoint
     with rules of its own builds on `watch_row`, `list_where` or `watch_list` instead."""
 

@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import replace as replaced
 from functools import lru_cache, partial
 from operator import attrgetter
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
@@ -258,7 +258,6 @@ def found_in(pattern: str, text: str) -> bool:
 # The part below reads and lists host volumes.
 
 
-T = TypeVar("T")
 MISSING = "missing volume ID"
 _LONGEST = 4096
 """A path or an error that a node agent reports may have so many bytes."""
@@ -399,7 +398,7 @@ async def _placed(call: http.Call, command: PutHostVolume) -> PutHostVolume:
     raise ApiError(found.status, for_people(state, found.text) if found.status == 409 else found.text)
 
 
-async def _result(steps: Generator[None, None, T]) -> T:
+async def _result[T](steps: Generator[None, None, T]) -> T:
     """Run the steps until they return their result, and let other tasks run in between."""
     until = time.perf_counter() + http.SLICE
     while True:

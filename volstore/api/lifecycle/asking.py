@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -18,8 +18,6 @@ from volstore.core.nodes.executors import executors
 from volstore.core.rules import operations_in
 from volstore.core.store.errors import ApiError
 from volstore.http import toolkit as http
-
-T = TypeVar("T")
 
 _LIST_COST = 16 * 1024
 """A driver's list passes through the log, so each page counts as this many bytes towards the caller's limit on
@@ -57,7 +55,9 @@ async def ask(call: http.Call, asked: Sequence[Question], seconds: float) -> lis
     return answers
 
 
-async def page(call: http.Call, method: str, plugin_id: str, ability: str, form: type[T], secrets: dict[str, str]) -> T:
+async def page[T](
+    call: http.Call, method: str, plugin_id: str, ability: str, form: type[T], secrets: dict[str, str]
+) -> T:
     """Ask the driver for the page of its list that the request names. The endpoint must have checked that a controller
     with this ability is up. Raises ApiError if the driver gives no valid page."""
     state, token = call.service.registry.state, call.query.text("next_token")

@@ -147,7 +147,7 @@ def _object(url: str, status: int, body: bytes) -> dict[str, Any]:
         raise ProviderError(f"{_place(url)} answers more than {MOST_BYTES} bytes")
     try:
         found = json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         found = None
     if status != 200:
         why = found.get("error_description") or found.get("error") if isinstance(found, dict) else None

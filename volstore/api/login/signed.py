@@ -52,7 +52,7 @@ def public_key(pem: str) -> Any:
     for kind in ("RSA", "EC", "OKP"):
         try:
             key = jwk.import_key(pem, kind)
-        except (JoseError, ValueError, TypeError):
+        except JoseError, ValueError, TypeError:
             continue
         if key.is_private:
             raise ValueError("this is a private key: give its public key")
@@ -94,7 +94,7 @@ def _keys(document: Mapping[str, Any]) -> list[Any]:
         if isinstance(entry, dict) and entry.get("kty") in ("RSA", "EC", "OKP") and entry.get("use", "sig") == "sig":
             try:
                 found.append(jwk.import_key({name: value for name, value in entry.items() if name != "d"}))
-            except (JoseError, ValueError, TypeError, KeyError):
+            except JoseError, ValueError, TypeError, KeyError:
                 continue
     if not found:
         raise ProviderError("the provider has no key that signatures can be checked with")
@@ -108,7 +108,7 @@ def _signed(token: str, keys: Iterable[Any], config: MethodConfig) -> Claims:
     registry = _registry(algorithms)
     try:
         header = jws.extract_compact(token.encode(), registry=registry).headers()
-    except (JoseError, ValueError, TypeError, RecursionError):
+    except JoseError, ValueError, TypeError, RecursionError:
         raise Unverified("it is no signed JWT") from None
     if header.get("alg") not in algorithms:
         raise Unverified(f"it is signed by {str(header.get('alg'))[:32]!r}, and {', '.join(algorithms)} will do")
@@ -122,9 +122,9 @@ def _signed(token: str, keys: Iterable[Any], config: MethodConfig) -> Claims:
                 # joserfc warns of EdDSA, but the operator has allowed that algorithm.
                 warnings.simplefilter("ignore", SecurityWarning)
                 return dict(jwt.decode(token, key, registry=registry).claims)
-        except (UnsupportedHeaderError, MissingCritHeaderError):
+        except UnsupportedHeaderError, MissingCritHeaderError:
             raise Unverified(f"its header demands unknown extensions (crit): {str(header.get('crit'))[:200]}") from None
-        except (JoseError, ValueError, TypeError, RecursionError):
+        except JoseError, ValueError, TypeError, RecursionError:
             continue
     raise Unverified("its signature is wrong")
 

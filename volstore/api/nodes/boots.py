@@ -4,7 +4,6 @@ boot. volstore/http/auth/boots.py checks the requests that name one."""
 from __future__ import annotations
 
 import time
-from typing import TypeVar
 
 from volstore.api.common.views import encode
 from volstore.core.acl.callers import Rights
@@ -14,8 +13,6 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http import toolkit as http
 from volstore.protocol.boots import REFUSED, WAITS, Introduction, Reminder, Verdict
-
-C = TypeVar("C", IntroduceBoot, NoteRefusedBoot)
 
 _MISSING = "missing node ID"
 _LONGEST = 64
@@ -32,7 +29,7 @@ def _machine(call: http.Call, body: Introduction | Reminder) -> tuple[str, str, 
     return call.path_id(_MISSING), body.boot_id, address
 
 
-async def _only_news(call: http.Call, command: C) -> C | http.Unchanged:
+async def _only_news[C: (IntroduceBoot, NoteRefusedBoot)](call: http.Call, command: C) -> C | http.Unchanged:
     contact = await call.barrier()
     is_known = boots.says_nothing_new(call.service.registry.state, command, time.time_ns())
     return http.Unchanged(contact) if is_known else command

@@ -15,15 +15,13 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from itertools import islice
 from operator import attrgetter
-from typing import Any, TypeVar
+from typing import Any
 
 from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.volumes.tables import ChangedRows
 from volstore.http import toolkit as http
-
-T = TypeVar("T")
 
 BLOCK = 500
 """A new block has so many volumes. A block that grows to twice as many is split."""
@@ -66,7 +64,7 @@ class Block:
         self.rows = rows
         self._columns: dict[Callable[[Volume], Any], list[Any]] = {}
 
-    def column(self, value: Callable[[Volume], T]) -> list[T]:
+    def column[T](self, value: Callable[[Volume], T]) -> list[T]:
         """Return the result of `value` for each row. The block caches the list under that function, so never pass a
         function that was made for a single request."""
         if value not in self._columns:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeVar
 
 from msgspec.structs import astuple, replace
 
@@ -21,8 +20,6 @@ from volstore.core.volumes.validation import merge_form_refusal
 from volstore.core.wording import with_cure
 from volstore.http import toolkit as http
 from volstore.protocol.volume_facts import FAILOVER
-
-R = TypeVar("R", bound=Registration)
 
 MISSING_ID = "missing volume ID"
 KEEP_SECRETS = http.Parameter(
@@ -81,7 +78,7 @@ def _if_exists(call: http.Call, given: Sequence[Volume]) -> int:
     return 409 if expects_new or call.service.settings.strict_register else 0
 
 
-async def for_older_members(call: http.Call, command: R) -> R:
+async def for_older_members[R: Registration](call: http.Call, command: R) -> R:
     """Spell out what stays, because below `levels.LEFT_OUT_STAYS` an applier removes mount options that are left out,
     and keeps the secrets of all volumes of a command or of none. Raises ApiError if that can't be done."""
     if command.if_exists:

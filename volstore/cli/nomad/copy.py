@@ -150,7 +150,7 @@ class Nomad:
             rows = json.loads(raw)
             # Keep the index at 1 or more, because a query with index 0 would not wait at all.
             reached = max(1, int(headers["X-Nomad-Index"]))
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             raise BadAnswer(f"{self._client.connection.address} is no Nomad: its list has no index") from None
         # A Nomad that was restored from a backup may go on at a lower index, so the next query starts afresh.
         return rows or [], reached if reached >= index else 0

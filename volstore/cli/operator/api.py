@@ -83,7 +83,7 @@ def api(
 def _has_input() -> bool:
     try:
         mode = os.fstat(sys.stdin.fileno()).st_mode
-    except (AttributeError, OSError):  # There is no standard input.
+    except AttributeError, OSError:  # There is no standard input.
         return False
     return stat.S_ISFIFO(mode) or stat.S_ISREG(mode)
 

@@ -57,7 +57,7 @@ def _refuse_to_skip_a_release(machine: Machine) -> None:
     """Raise Failed if a server of this host's cluster is too old to run beside this version."""
     try:
         why = too_old_servers(_own_server(machine)[1].get(MEMBERS))
-    except (ConfigError, Unreadable, ClientError):
+    except ConfigError, Unreadable, ClientError:
         return  # No server runs here, or its restart will report the error. Each process also checks at its start.
     if why:
         raise Failed(f"Error: {why}. Nothing was restarted")

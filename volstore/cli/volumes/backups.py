@@ -6,7 +6,7 @@ import re
 import time
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime, timedelta
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -35,7 +35,6 @@ _MEANINGS = {
 _VOLUME = click.argument("volume_id", metavar="VOLUME", shell_complete=arguments.complete_volume)
 _SOME_VOLUME = click.argument("volume_id", metavar="[VOLUME]", required=False, shell_complete=arguments.complete_volume)
 Row = dict[str, Any]
-Verb = TypeVar("Verb", bound=Callable[..., Any])
 
 
 def _path(volume_id: str, rest: str = "backup") -> str:
@@ -94,7 +93,7 @@ def _tell_of_summer_time(target: Row) -> None:
         complain(f"Backups begin at {target['At']} UTC all year: {times[0]} now, and {other} after the clocks change")
 
 
-def _timing_options(verb: Verb) -> Verb:
+def _timing_options[Verb: Callable[..., Any]](verb: Verb) -> Verb:
     for option in (
         click.option("--at", metavar="HH:MM", help="When one of them begins, in this machine's time."),
         click.option("--keep", type=_Period(), help="Delete backups that are so much older than the newest."),

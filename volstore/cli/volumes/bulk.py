@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from http import HTTPStatus
 from itertools import groupby
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from volstore.cli.volumes.definitions import CHANGED, SAME, Change, Key, change
 from volstore.cli.volumes.operations import wait_for
@@ -23,8 +23,6 @@ from volstore.formats.hcl.volume_file import definition
 from volstore.http.json.reader import weight_at_most
 from volstore.protocol import refusals
 from volstore.protocol.volume_facts import FACTS
-
-T = TypeVar("T")
 
 _MOST_ROWS, _MOST_BYTES, _MOST_VALUES = 400, 300_000, 10_000
 """These bounds keep a request within a server's limits of 1,000 rows, 1 MiB and 20,000 values. They leave a margin,
@@ -89,7 +87,7 @@ def deregister(client: SyncClient, keys: Iterable[Key], readings: Readings | Non
         yield Outcome(REMOVED, f"{namespace}/{id}", refusal)
 
 
-def _send(request: Callable[..., T], keys: Sequence[Key], readings: Readings | None) -> T:
+def _send[T](request: Callable[..., T], keys: Sequence[Key], readings: Readings | None) -> T:
     return request() if readings is None else readings.send(keys, request)
 
 
@@ -97,7 +95,7 @@ def _words(error: HttpError) -> str:
     return _OVERTAKEN if error.reason == refusals.CHANGED else str(error)
 
 
-def batches(
+def batches[T](
     rows: Iterable[T], body_of: Callable[[T], object] = lambda row: row, most: int = _MOST_ROWS
 ) -> Iterator[list[T]]:
     """Split volumes or allocations into batches, each of which a server takes in a single request."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from volstore.cli_common.output import complain
 from volstore.client import HttpError, SyncClient, segment
@@ -14,10 +14,8 @@ UNMOUNT_SECONDS = 60.0
 GROWTH_SECONDS = 600.0
 _AGAIN_SECONDS = 0.5
 
-T = TypeVar("T")
 
-
-def once_unmounted(request: Callable[[], T]) -> T:
+def once_unmounted[T](request: Callable[[], T]) -> T:
     """Make a request that needs a free volume, and repeat it for a while if the volume is just leaving its node. A
     container's volume leaves only some seconds after the container has ended. Raises ClientError."""
     end, has_told = time.monotonic() + UNMOUNT_SECONDS, False

@@ -6,8 +6,6 @@ that has joined since would be locked out, and one that was removed would be let
 
 from __future__ import annotations
 
-from typing import Any
-
 from msgspec.structs import replace
 
 from volstore.core.acl.rows import MANAGEMENT_TYPE, AclPolicy, AclToken, GrantedToken
@@ -106,8 +104,8 @@ class RestoredAccess:
             if role.id not in roles or roles[role.id].name != role.name:
                 access.remove_role(role.id, index)
         make_equal(access.roles.rows, roles, index, access.put_role, access.remove_role)
-        for table, wanted in ((access.methods, self._backup.methods), (access.rules, self._backup.rules)):
-            make_equal(table.rows, dict[str, Any](wanted.rows), index, table.store, table.delete)
+        make_equal(access.methods.rows, self._backup.methods.rows, index, access.methods.store, access.methods.delete)
+        make_equal(access.rules.rows, self._backup.rules.rows, index, access.rules.store, access.rules.delete)
         wanted_tokens = {token.accessor_id: token for token in (*staying, *taken)}
         make_equal(access.tokens.rows, wanted_tokens, index, put_token, access.remove_token)
         self._put_the_rest(state)

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-Row = TypeVar("Row", bound=Struct)
 
-
-def make_equal(
+def make_equal[Row: Struct](
     rows: Mapping[str, Row],
     wanted: Mapping[str, Row],
     index: int,

@@ -8,14 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator
 from hashlib import sha256
-from typing import Generic, TypeVar
 
 from volstore.core.store.frozen import Frozen
 from volstore.core.store.snapshot import SnapshotReader
 from volstore.core.store.tables import Table
-
-S = TypeVar("S")
-"""The state, which holds its upload."""
 
 KEPT_FOR = 3600 * 10**9
 """Nanoseconds of log time after which an unfinished restore is dropped."""
@@ -37,7 +33,7 @@ class Piece(Frozen, frozen=True, kw_only=True):
         return f"Piece({self.id}, {self.number})"
 
 
-class Rebuilding(Generic[S]):
+class Rebuilding[S]:
     """Loads the pieces into a state as they arrive, so that each command takes only as long as its own piece.
 
     It is no part of the replicated state. A member that started from a snapshot in the middle has none: it loads all
@@ -76,7 +72,7 @@ class Rebuilding(Generic[S]):
             self._flaw = error
 
 
-class Upload(Generic[S]):
+class Upload[S]:
     """At most one restore at a time, and its pieces in order."""
 
     __slots__ = ("_hash", "_received", "rebuilding", "table")

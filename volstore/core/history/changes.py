@@ -282,7 +282,7 @@ def failure_in(change: Change) -> str:
 
 
 def _fields_moved(before: tuple[Any, ...], after: tuple[Any, ...]) -> Iterator[FieldMoved]:
-    for place in compress(range(_TOLD_COUNT), map(ne, before, after)):
+    for place in compress(range(_TOLD_COUNT), map(ne, before, after, strict=False)):
         if _TOLD[place] == "secrets":
             yield FieldMoved("secrets", _NIL, _NIL)
         else:

@@ -33,7 +33,7 @@ from volstore.core.claims.commands import ClaimVolume, may_claim, taking, use_vo
 from volstore.core.claims.holders import holders
 from volstore.core.claims.rows import RELEASE, Allocation
 from volstore.core.claims.rules import ClaimRequest, check_claim, claim_form_refusal, unknown_allocation
-from volstore.core.commands import DECLARATIONS, C, Command, Declaration, management_only
+from volstore.core.commands import DECLARATIONS, Command, Declaration, management_only
 from volstore.core.failover.commands import device_refusal, wake
 from volstore.core.failover.device_commands import SetFenceDevice
 from volstore.core.failover.rows import DeviceCheck, FenceDevice
@@ -53,7 +53,7 @@ from volstore.core.volumes.rows import ACCESS_MODES, Volume
 from volstore.core.volumes.validation import bytes_refusal, modes_and_capabilities, shape_refusal
 
 
-def _retire(
+def _retire[C: Command](
     kind: type[C],
     apply: Callable[[State, C], Refusal | None],
     *,
@@ -74,7 +74,7 @@ def _retire(
     )
 
 
-def _retire_like(
+def _retire_like[C: Command](
     kind: type[C],
     apply: Callable[[State, C], Refusal | Result | None],
     *,

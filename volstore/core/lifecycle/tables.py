@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from operator import attrgetter
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from sortedcontainers import SortedList
 
@@ -19,12 +19,11 @@ from volstore.core.store.tombstones import Tombstones
 from volstore.core.volumes.rows import Volume
 from volstore.protocol.backup_jobs import RESTORE
 
-Row = TypeVar("Row")
 _DEEPEST = 32
 """Only this many levels of a disk's directory are indexed, so that an absurdly deep path can't fill the memory."""
 
 
-class _RowIndex(Generic[Row]):
+class _RowIndex[Row]:
     """Finds rows by key. The function `keys` gives each row any number of keys.
 
     Rows are returned sorted by `order`, and never in the order in which they were added. A server that loaded its state

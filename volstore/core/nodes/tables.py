@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Mapping
-from typing import TypeVar
 
 import msgspec
 
@@ -13,8 +12,6 @@ from volstore.core.nodes import rows
 from volstore.core.store.rows import Note, Rows
 from volstore.core.store.tables import Ordered, grown, with_prefix
 from volstore.core.store.tombstones import NODE, POOL, Tombstones
-
-_Key = TypeVar("_Key", bound=Hashable)
 
 
 class NodePools:
@@ -282,7 +279,7 @@ class Instances:
         ]
 
 
-def _add(counts: Counter[_Key], key: _Key, by: int) -> None:
+def _add[Key: Hashable](counts: Counter[Key], key: Key, by: int) -> None:
     counts[key] += by
     if not counts[key]:
         del counts[key]

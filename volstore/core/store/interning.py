@@ -8,16 +8,13 @@ result.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
 from volstore.core.store.frozen import NOTHING
 from volstore.core.volumes.rows import Volume
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 MOST = 512
 """How many results one function caches. When the cache is full, it is emptied."""
@@ -27,7 +24,7 @@ LONGEST = 512
 _encode = msgspec.msgpack.Encoder().encode
 
 
-def remembering(make: Callable[[T], R]) -> Callable[[T], R]:
+def remembering[T, R](make: Callable[[T], R]) -> Callable[[T], R]:
     """Cache a function's results, so that arguments with the same encoding get the same object.
 
     Unlike `functools.lru_cache`, this accepts dictionaries, and tells them apart by their order, as digests do. `make`
@@ -50,7 +47,7 @@ def remembering(make: Callable[[T], R]) -> Callable[[T], R]:
     return remembered
 
 
-def first_seen() -> Callable[[T], T]:
+def first_seen[T]() -> Callable[[T], T]:
     """Return a function that replaces its argument by an equal value that it has seen before.
 
     Use one such function for each type.

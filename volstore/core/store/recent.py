@@ -8,9 +8,6 @@ from __future__ import annotations
 
 from collections import deque
 from itertools import takewhile
-from typing import Generic, TypeVar
-
-K = TypeVar("K")
 
 SHORT = 1000
 """The most rows of a list that are checked one by one."""
@@ -18,7 +15,7 @@ KEPT = 4096
 """The most changes remembered."""
 
 
-class Recent(Generic[K]):
+class Recent[K]:
     """The keys of the rows that changed last. Call `note` with a pair of the state machine's index and a key."""
 
     __slots__ = ("_changes", "_loaded", "note")

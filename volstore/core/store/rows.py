@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from msgspec import Struct
 
 from volstore.core.store.tables import Sizes, Table
 from volstore.core.store.tombstones import Tombstones
 
-Row = TypeVar("Row", bound=Struct)
 
-
-class RowChanged(Struct, Generic[Row], frozen=True):
+class RowChanged[Row: Struct](Struct, frozen=True):
     """The event of a row that was added, changed or removed.
 
     `old` is None for an added row, and `new` is None for a removed row. `kind` names the resource.
@@ -36,7 +34,7 @@ Note = Callable[[RowChanged[Any]], None]
 """A callback that collects the events of the present command."""
 
 
-class Rows(Table[str, Row]):
+class Rows[Row: Struct](Table[str, Row]):
     """Rows by ID, each with a `modify_index`. Appliers change them by `store` and `delete`.
 
     `kind` names the resource in tombstones, events and topics; `name` names the table in snapshots. Both are stored, so

@@ -8,13 +8,10 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Seq
 from hashlib import blake2b
 from itertools import takewhile
 from operator import methodcaller
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 import msgspec
 from sortedcontainers import SortedList
-
-K = TypeVar("K", bound=Hashable)
-V = TypeVar("V", bound=msgspec.Struct)
 
 _encode = msgspec.msgpack.Encoder().encode
 _MASK = (1 << 128) - 1
@@ -26,7 +23,7 @@ AT_MOST_LATER = 16
 """The most rows whose encoding may be postponed. A snapshot or a digest must first encode all of them."""
 
 
-def grown(first: type[V], later: type[V], *latest: type[V]) -> Callable[[bytes], V]:
+def grown[V: msgspec.Struct](first: type[V], later: type[V], *latest: type[V]) -> Callable[[bytes], V]:
     """Return a decoder for rows whose type got more fields at later levels. Each type must extend the type before it.
 
     The decoder picks the type by the number of fields. So old rows keep their bytes, and the digest stays the same
@@ -89,7 +86,7 @@ class Sizes:
             del self._bytes[row.namespace]
 
 
-class Table(Generic[K, V]):
+class Table[K: Hashable, V: msgspec.Struct]:
     """Rows by key, changed only by `put` and `remove`.
 
     A *frame* is a row as a snapshot stores it: its length (4 bytes, big endian) and its msgpack bytes. Rows and frames
@@ -255,10 +252,7 @@ class _Comparable(Protocol):
     def __lt__(self, other: Any, /) -> bool: ...
 
 
-T = TypeVar("T", bound=_Comparable)
-
-
-class Ordered(Generic[T]):
+class Ordered[T: _Comparable]:
     """Distinct keys in ascending order; adding, removing and finding a place cost O(log n).
 
     Strings compare by code point, which is also the order of their UTF-8 bytes. Don't add or remove keys while reading
@@ -274,7 +268,8 @@ class Ordered(Generic[T]):
         return len(self._keys)
 
     def __iter__(self) -> Iterator[T]:
-        return iter(self._keys)
+        keys: Iterable[T] = self._keys
+        return iter(keys)
 
     def add(self, key: T) -> None:
         self._keys.add(key)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Iterable
 from itertools import islice, takewhile
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from volstore.core.attachments.rows import AttachmentKey
 from volstore.core.store.frozen import Frozen
@@ -18,9 +18,6 @@ KEPT_SECONDS = 600.0
 NEARLY_FULL = 0.9
 MOST_AT_ONCE = 1000
 """The most figures in each direction of one exchange."""
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 
 class Usage(Frozen, frozen=True):
@@ -52,7 +49,7 @@ def _share(used: int, available: int, total: int) -> float:
     return min(1.0, used / whole) if whole else 0.0
 
 
-class Measured(NamedTuple, Generic[V]):
+class Measured[V](NamedTuple):
     """A node's last measurement. `at` is its time on this server's clock, and `number` is how many changes the board
     had had by then."""
 
@@ -61,7 +58,7 @@ class Measured(NamedTuple, Generic[V]):
     number: int
 
 
-class Exchange(Frozen, Generic[K, V], frozen=True):
+class Exchange[K, V](Frozen, frozen=True):
     """A follower's question, or the leader's answer. `figures` have their ages. With them, the follower has those of
     the leader's `board` up to `number`."""
 
@@ -70,7 +67,7 @@ class Exchange(Frozen, Generic[K, V], frozen=True):
     figures: tuple[tuple[K, V, float], ...]
 
 
-class SharedBoard(Generic[K, V]):
+class SharedBoard[K, V]:
     """The newest value for each key. `id` differs for each start of each server. A value is forgotten after
     `kept_seconds`, and one exchange carries `most_at_once` values in each direction."""
 

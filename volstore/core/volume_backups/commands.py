@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from msgspec import field
 from msgspec.structs import replace
@@ -585,10 +584,7 @@ def _list_quota(state: State, command: AboutBackups, most_bytes: int) -> Refusal
     return namespace_full(command.namespace, "backups", most_bytes) if is_full else None
 
 
-About = TypeVar("About", bound=AboutBackups)
-
-
-def _declare(
+def _declare[About: AboutBackups](
     kind: type[About],
     apply: Callable[[State, About], Refusal | Result | None],
     may: Callable[[State, Rights, About], bool],

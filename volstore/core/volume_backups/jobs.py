@@ -6,7 +6,6 @@ A job's `parameters` name its repository as `folder`. Only the work of its node 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TypeVar
 
 import msgspec
 
@@ -42,7 +41,6 @@ LEVEL = 11
 AFTER_YIELDING = 15
 """A job that has given way is tried again after this many seconds. By then its volume has its new host."""
 ABLE = "is up, runs volstore 0.4.0 or later, and may mount volumes of the namespace"
-Result = TypeVar("Result", Catalogue, Report)
 
 
 def in_repository(kind: str, repository: Repository, *, scheduled: bool, **parameters: str) -> JobOperation:
@@ -200,7 +198,7 @@ def make_way(state: State) -> None:
                     operations.requeue(state, job, AFTER_YIELDING)
 
 
-def declare(
+def declare[Result: (Catalogue, Report)](
     name: str,
     doing: str,
     result: type[Result],
@@ -217,7 +215,7 @@ def declare(
     def take(state: State, job: VolumeOperation, answer: CallResult) -> None:
         try:
             report = decode(answer.context.get(REPORT, ""))
-        except (msgspec.DecodeError, RecursionError):  # Version 0.4.0 let reports of any depth into the log.
+        except msgspec.DecodeError, RecursionError:  # Version 0.4.0 let reports of any depth into the log.
             stop(state, job, f"the report of node {job.executor} can't be read", FAILED)
         else:
             succeeded(state, job, report)

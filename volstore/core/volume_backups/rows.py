@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from itertools import islice, takewhile
 from operator import attrgetter
-from typing import TypeVar
 
 from msgspec.structs import asdict
 
@@ -241,10 +240,7 @@ class Scratch(Frozen, frozen=True, kw_only=True):
         return self.namespace, self.volume_id
 
 
-Due = TypeVar("Due", bound=Plan | Repository)
-
-
-class DueRows(Rows[Due]):
+class DueRows[Due: Plan | Repository](Rows[Due]):
     """A table that is indexed by its rows' `due`."""
 
     __slots__ = ("_due", "sizes")

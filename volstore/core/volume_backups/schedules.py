@@ -51,7 +51,7 @@ def _due_at(state: State, row: Plan, due: int) -> Plan:
     if not state.has(levels.BACKUPS_BY_DATE):
         return replace(row, due=due)
     date = state.stamp + due - state.log_time if due and state.stamp else 0
-    return DatedPlan(**asdict(row) | {"due": due, "date": date})
+    return DatedPlan(**{**asdict(row), "due": due, "date": date})
 
 
 def plan(state: State, volume: Volume) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from heapq import heappop, heappush
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,8 +149,6 @@ def _next(operations: list[Operation], ends: list[float], place: _Place, step: S
 # if no deregistration or compare-and-set depends on what the volume had.
 
 
-T = TypeVar("T")
-
 ANYTHING = "\0anything"
 """The state of a register with an unknown value."""
 LIMIT = 100_000
@@ -161,7 +159,7 @@ Real drills need about one step per operation.
 
 
 @dataclass(frozen=True, slots=True)
-class Known(Generic[T]):
+class Known[T]:
     """An operation on one volume, and the `source` that stands for it in the result of `shrink`.
 
     The input ("forget",) is a delete whose output is ignored.
@@ -184,7 +182,7 @@ def of_values(state: Hashable, input: Any, output: Any, answered: bool) -> tuple
     return register(state, input, output, answered)
 
 
-def explained(history: Sequence[Known[T]], model: Step = of_values) -> bool:
+def explained[T](history: Sequence[Known[T]], model: Step = of_values) -> bool:
     """Whether some order of the operations explains all answers about a volume that didn't exist at first.
 
     Raises TooManyStates.
@@ -192,7 +190,7 @@ def explained(history: Sequence[Known[T]], model: Step = of_values) -> bool:
     return linearizable([known.operation for known in history], model, limit=LIMIT) is None
 
 
-def shrink(history: Sequence[Known[T]], model: Step = of_values) -> list[T]:
+def shrink[T](history: Sequence[Known[T]], model: Step = of_values) -> list[T]:
     """Return the sources of a small part of `history` that still isn't linearizable, in the order of their starts."""
     left = _cut_end(sorted(history, key=lambda known: known.operation.start), model)
     left, free = _cut_beginning(left, model)
@@ -208,7 +206,7 @@ def shrink(history: Sequence[Known[T]], model: Step = of_values) -> list[T]:
     return [known.source for known in left]
 
 
-def _broken(history: Sequence[Known[T]], model: Step, free: bool) -> bool:
+def _broken[T](history: Sequence[Known[T]], model: Step, free: bool) -> bool:
     """Whether `history` is certainly not linearizable.
 
     With `free` the volume may have had any value at the start. A search that takes too long finds no violation.
@@ -220,7 +218,7 @@ def _broken(history: Sequence[Known[T]], model: Step, free: bool) -> bool:
         return False
 
 
-def _cut_end(history: list[Known[T]], model: Step) -> list[Known[T]]:
+def _cut_end[T](history: list[Known[T]], model: Step) -> list[Known[T]]:
     """Cut the history after the first answer that no order explains.
 
     Operations in flight at that time count as unanswered.
@@ -242,7 +240,7 @@ def _cut_end(history: list[Known[T]], model: Step) -> list[Known[T]]:
     return cut if _broken(cut, model, False) else list(history)
 
 
-def _cut_beginning(history: list[Known[T]], model: Step) -> tuple[list[Known[T]], bool]:
+def _cut_beginning[T](history: list[Known[T]], model: Step) -> tuple[list[Known[T]], bool]:
     """Remove the early operations, if no value that they could have left explains the rest. Return the rest, and
     whether anything was removed.
 
@@ -265,7 +263,7 @@ def _cut_beginning(history: list[Known[T]], model: Step) -> tuple[list[Known[T]]
     return (best, True) if best is not None else (history, False)
 
 
-def _unanswered_unless(history: Iterable[Known[T]], stays: Callable[[Operation], bool]) -> list[Known[T]]:
+def _unanswered_unless[T](history: Iterable[Known[T]], stays: Callable[[Operation], bool]) -> list[Known[T]]:
     """Mark every operation for which `stays` is false as unanswered.
 
     Unanswered reads say nothing, so they are removed.
@@ -277,7 +275,7 @@ def _unanswered_unless(history: Iterable[Known[T]], stays: Callable[[Operation],
     ]
 
 
-def _loosen(history: list[Known[T]], model: Step, free: bool) -> list[Known[T]]:
+def _loosen[T](history: list[Known[T]], model: Step, free: bool) -> list[Known[T]]:
     """Ignore the output of each deregistration, if the history is not linearizable even without that output."""
     left = list(history)
     for place, known in enumerate(left):
@@ -289,7 +287,7 @@ def _loosen(history: list[Known[T]], model: Step, free: bool) -> list[Known[T]]:
     return left
 
 
-def _without(history: list[Known[T]], known: Known[T]) -> list[Known[T]] | None:
+def _without[T](history: list[Known[T]], known: Known[T]) -> list[Known[T]] | None:
     """Return the history without `known` and the operations that depend on it, or None if `known` may not
     be removed.
     """
@@ -308,6 +306,6 @@ def _without(history: list[Known[T]], known: Known[T]) -> list[Known[T]] | None:
     return None
 
 
-def _saw_nothing(known: Known[T]) -> bool:
+def _saw_nothing[T](known: Known[T]) -> bool:
     operation = known.operation
     return operation.output is False or (operation.output is None and operation.input == ("read",))

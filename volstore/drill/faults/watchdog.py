@@ -59,7 +59,7 @@ class Watchdog:
         try:
             self._process.stdin.write(json.dumps(message).encode() + b"\n")
             self._process.stdin.flush()
-        except (OSError, ValueError):
+        except OSError, ValueError:
             raise TargetError("the watchdog process has ended: heal by hand; the drill stops here") from None
 
 

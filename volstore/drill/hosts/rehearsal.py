@@ -11,7 +11,7 @@ import shutil
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from volstore.common.private_files import replace_private
 from volstore.drill.exchange import Exchange
@@ -25,8 +25,6 @@ from volstore.drill.targets.local_server import LocalServer
 from volstore.drill.targets.namespaces import CLIENTS, Network, run
 from volstore.drill.targets.security import Security
 from volstore.drill.targets.target import TargetError, TargetServer
-
-T = TypeVar("T")
 
 _VOLUME = "drill"
 _PATH = "/run/volume"
@@ -254,7 +252,7 @@ class _Fleet:
             seconds = _SILENT_SECONDS if name == silent else START_WITHIN
             return (await self._exchange.ask("GET", url, "/v1/status/leader", within=seconds)).status is not None
 
-        found = await asyncio.gather(*map(answers, HOSTS, self._urls))
+        found = await asyncio.gather(*map(answers, HOSTS, self._urls, strict=False))
         return {name for name, has_answered in zip(HOSTS, found, strict=True) if has_answered}
 
     async def _switch_off(self, name: str) -> None:
@@ -311,7 +309,7 @@ class _Fleet:
             raise TargetError(f"{method} {path} failed: {answer.text}")
         return answer.json() if answer.body else None
 
-    async def _until(self, look: Callable[[], Awaitable[T]], otherwise: str) -> T:
+    async def _until[T](self, look: Callable[[], Awaitable[T]], otherwise: str) -> T:
         end = time.monotonic() + START_WITHIN
         while not (found := await look()):
             for host in self._hosts.values():

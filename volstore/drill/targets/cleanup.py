@@ -113,5 +113,5 @@ def _runs(identity: str) -> bool:
 def _read(path: Path) -> str:
     try:
         return path.read_text()
-    except (FileNotFoundError, ProcessLookupError, NotADirectoryError):
+    except FileNotFoundError, ProcessLookupError, NotADirectoryError:
         return ""

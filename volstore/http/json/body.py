@@ -6,17 +6,15 @@ The error texts are msgspec's. Nomad's routes must answer with Go's texts instea
 from __future__ import annotations
 
 from collections.abc import Generator
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
 from volstore.http.json.reader import PIECE_WEIGHT, InvalidBody, Outline, as_utf8, at_once, outline
 from volstore.http.json.schema import SchemaError
 
-T = TypeVar("T")
 
-
-class Body(Generic[T]):
+class Body[T]:
     """Reads a request's body by decoding it directly into a struct. It can stand wherever a `Schema` is expected."""
 
     def __init__(self, struct: type[T]) -> None:

@@ -9,14 +9,11 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from volstore.common.text import printable as escaped
 from volstore.common.text import shortened
 from volstore.http.json.unknown import LENIENCE, NearMisses
-
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
 
 INT64_MIN, INT64_MAX = -(2**63), 2**63 - 1
 
@@ -128,10 +125,10 @@ class Names:
         return not self._folded_members.isdisjoint(map(str.lower, value))
 
 
-class Schema(Protocol[T_co]):
+class Schema[T](Protocol):
     """Reads one JSON value. `read` raises SchemaError; `schema` is a JSON schema (draft 2020-12) of what it takes."""
 
-    def read(self, value: object) -> T_co: ...
+    def read(self, value: object) -> T: ...
 
     def schema(self) -> dict[str, Any]: ...
 
@@ -229,7 +226,7 @@ class Boolean:
 
 
 @dataclass(frozen=True, slots=True)
-class MapOf(Generic[T]):
+class MapOf[T]:
     """An object with free keys."""
 
     member: Schema[T]
@@ -260,7 +257,7 @@ class MapOf(Generic[T]):
 
 
 @dataclass(frozen=True, slots=True)
-class ListOf(Generic[T]):
+class ListOf[T]:
     member: Schema[T]
     most: int = MOST_MEMBERS
 
@@ -284,7 +281,7 @@ class ListOf(Generic[T]):
 
 
 @dataclass(frozen=True, slots=True)
-class Object(Generic[T]):
+class Object[T]:
     """An object with known members.
 
     `members` maps each JSON name to the name of an argument of `build` and to a schema. An absent member gets the
@@ -336,7 +333,7 @@ class Object(Generic[T]):
 
 
 @dataclass(frozen=True, slots=True)
-class Nullable(Generic[T]):
+class Nullable[T]:
     """A value of the schema `inner`, except that null is read as None."""
 
     inner: Schema[T]
@@ -349,7 +346,7 @@ class Nullable(Generic[T]):
 
 
 @dataclass(frozen=True, slots=True)
-class FlatOrWrapped(Generic[T]):
+class FlatOrWrapped[T]:
     """A value of `inner`, or an object with it as the member `name`."""
 
     name: str
@@ -380,7 +377,7 @@ class FlatOrWrapped(Generic[T]):
         }
 
 
-class Batch(Schema[tuple[T, ...]], Protocol[T]):
+class Batch[T](Schema[tuple[T, ...]], Protocol):
     """A body with a list whose members can be read one by one: `{list_name: [member, …]}`."""
 
     list_name: str

@@ -7,13 +7,9 @@ import math
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from volstore.core.store.errors import ApiError
 from volstore.http.limits.table import BURST_SECONDS, MOST_BUCKETS, WAKE_UP_BURST, WAKE_UPS_A_SECOND
-
-Cause = TypeVar("Cause")
-Item = TypeVar("Item")
 
 _STEP_SECONDS = 0.02
 """The seconds between two batches of postponed wake-ups."""
@@ -76,7 +72,7 @@ class Rate:
         return 0
 
 
-class WakeUps(Generic[Cause, Item]):
+class WakeUps[Cause, Item]:
     """Spreads wake-ups that aren't urgent over time. `items_of` lists the items that a cause concerns. `wake` wakes
     one, and returns how many waiters it had. Belongs to one event loop.
 

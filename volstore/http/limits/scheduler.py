@@ -22,7 +22,6 @@ from dataclasses import dataclass
 from functools import partial
 from heapq import heappop, heappush
 from itertools import count
-from typing import TypeVar
 
 from volstore.http.limits.capacity import LongAnswers
 from volstore.http.limits.table import (
@@ -35,8 +34,6 @@ from volstore.http.limits.table import (
     SLICE,
     WELCOME_SECONDS,
 )
-
-T = TypeVar("T")
 
 _PARSER = "parser"
 """The parser is scheduled as a caller of its own.
@@ -117,7 +114,7 @@ class Scheduler:
         """
         return self.work.wait(f"answers {client}")
 
-    async def parse(self, steps: Generator[None, None, T]) -> T:
+    async def parse[T](self, steps: Generator[None, None, T]) -> T:
         """Run the parser of a large body to its result, one at a time. Other tasks run when it yields."""
         async with self._parsing:
             while True:
@@ -169,7 +166,7 @@ async def next_slice() -> None:
     await answer.queue.wait_again(answer.caller)
 
 
-async def apart(work: Callable[[], T]) -> T:
+async def apart[T](work: Callable[[], T]) -> T:
     """Run Python code that can't be cut into slices in a thread, one job at a time.
 
     Raises ApiError as `next_slice` does.
@@ -179,7 +176,7 @@ async def apart(work: Callable[[], T]) -> T:
     return await asyncio.get_running_loop().run_in_executor(_thread, _giving_way, in_context)
 
 
-def _giving_way(work: Callable[[], T]) -> T:
+def _giving_way[T](work: Callable[[], T]) -> T:
     # After each system call, the event loop waits for the GIL. By default, a busy thread keeps the GIL for 5 ms.
     usual = sys.getswitchinterval()
     sys.setswitchinterval(_SWITCH_SECONDS)

@@ -88,7 +88,7 @@ class Exchange:
         except ApiError as error:
             reply = self._refusal(error)
             self._audited.ended(reply, error)
-        except (asyncio.CancelledError, ConnectionError):
+        except asyncio.CancelledError, ConnectionError:
             self._audited.left()
             _log.debug("http_client_left", method=request.method, path=self._path, request_id=self._id)
             raise

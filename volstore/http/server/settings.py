@@ -5,12 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from volstore.backup.token_secrets import TokenSecrets
 from volstore.http.server.members import MembersClient
-
-T = TypeVar("T")
 
 
 class Caches:
@@ -19,7 +17,7 @@ class Caches:
     def __init__(self, *given: object) -> None:
         self._made: dict[type, Any] = {type(entry): entry for entry in given}
 
-    def of(self, kind: type[T]) -> T:
+    def of[T](self, kind: type[T]) -> T:
         if kind not in self._made:
             self._made[kind] = kind()
         made: T = self._made[kind]

@@ -14,7 +14,6 @@ import heapq
 import math
 from collections import Counter, deque
 from collections.abc import Collection, Hashable, Iterable, Iterator
-from typing import Generic, TypeVar
 
 from msgspec import Struct
 
@@ -29,9 +28,6 @@ from volstore.core.store.rows import RowChanged
 from volstore.http.limits.table import WOKEN_AT_ONCE
 
 MAX_WAITERS = 50_000
-
-Key = TypeVar("Key")
-Member = TypeVar("Member")
 
 
 class RowTopic(Struct, frozen=True):
@@ -59,7 +55,7 @@ NOTHING: Topic = RowTopic("", "")
 """A topic whose waiters no event wakes."""
 
 
-class ByPrefixes(Generic[Member]):
+class ByPrefixes[Member]:
     """Stores members under one or more prefixes, and finds those whose prefixes begin the given texts.
 
     The cost of a search depends on the lengths of its texts and on the matches, not on the number of other members.
@@ -121,7 +117,7 @@ class ByPrefixes(Generic[Member]):
                     yield from self._inner[start].matching(*texts)
 
 
-class InNamespaces(Generic[Member]):
+class InNamespaces[Member]:
     """A `ByPrefixes` for each namespace. Members under the namespace None match in all namespaces."""
 
     __slots__ = ("_by_namespace",)
@@ -393,7 +389,7 @@ class Watch:
         self._unindex(topic, group.parent)
 
 
-def discard_from(groups: dict[Key, dict[Member, None]], key: Key, member: Member) -> None:
+def discard_from[Key, Member](groups: dict[Key, dict[Member, None]], key: Key, member: Member) -> None:
     members = groups.get(key)
     if members is not None:
         members.pop(member, None)

@@ -118,7 +118,7 @@ class HttpListener:
         for _ in range(self._scheduler.accepts):
             try:
                 connection, address = self._sock.accept()
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 return
             except ConnectionAbortedError:
                 continue

@@ -68,7 +68,7 @@ class Armed(NamedTuple):
         """Whether the container still exists, and hasn't been started again."""
         try:
             return bool(json.loads(Path(self.folder, _RECORD).read_bytes())["State"]["StartedAt"] == self.started)
-        except (OSError, ValueError, LookupError):
+        except OSError, ValueError, LookupError:
             return False
 
 

@@ -126,7 +126,7 @@ def cgroup_of(pid: int) -> str:
     """Return the content of /proc/PID/cgroup, or "" if the process has ended or is hidden from this user."""
     try:
         return Path(f"/proc/{pid}/cgroup").read_text(errors="replace")
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
+    except FileNotFoundError, ProcessLookupError, PermissionError:
         return ""
 
 
@@ -202,7 +202,7 @@ def _sources(pid: int) -> list[str]:
         else:
             return []
         mounts = json.loads((bundle / "config.json").read_bytes())["mounts"]
-    except (OSError, ValueError, LookupError):  # The container has ended meanwhile, or belongs to another user.
+    except OSError, ValueError, LookupError:  # The container has ended meanwhile, or belongs to another user.
         return []
     return [os.path.normpath(mount["source"]) for mount in mounts if mount.get("source", "").startswith("/")]
 
@@ -289,7 +289,7 @@ def docker_daemon() -> tuple[int, int] | None:
     """Return the start time and the ID of Docker's daemon, or None if it doesn't run."""
     try:
         pid = int(Path("/run/docker.pid").read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return None if (began := _started(pid)) is None else (began, pid)
 

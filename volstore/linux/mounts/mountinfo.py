@@ -155,7 +155,7 @@ def _mount(line: bytes) -> Mount:
             source=source,
             fs_read_only=not {b"ro", b"emergency_ro"}.isdisjoint(fields[dash + 3].split(b",")),
         )
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         raise ValueError(f"this is no line of mountinfo: {line[:200]!r}") from None
 
 

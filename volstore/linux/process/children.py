@@ -19,12 +19,10 @@ import subprocess
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from dataclasses import dataclass
 from functools import lru_cache, partial
-from typing import Any, BinaryIO, TypeVar
+from typing import Any, BinaryIO
 
 from volstore.linux import syscalls
 from volstore.linux.process import proc_stat
-
-T = TypeVar("T")
 
 TIMEOUT_SECONDS = 5.0
 REUSED_CHILDREN = 4
@@ -187,7 +185,7 @@ def _close_all_but(keep: Collection[int]) -> None:
 # Reused children, which make one call after another.
 
 
-async def in_reused_child(call: partial[T], *, timeout_seconds: float = TIMEOUT_SECONDS, about: str = "") -> T:
+async def in_reused_child[T](call: partial[T], *, timeout_seconds: float = TIMEOUT_SECONDS, about: str = "") -> T:
     """Make the call in a child that is kept for further calls, and return its result. Errors are as in `in_child`.
 
     The call and its result are pickled. The call may leave descriptors open, but must not change anything else about
@@ -265,7 +263,7 @@ class _ReusedChild(_Child):
         _idle[self] = asyncio.create_task(asyncio.sleep(IDLE_SECONDS))
         _idle[self].add_done_callback(retire)
 
-    async def ask(self, call: partial[T], seconds: float) -> tuple[int, T]:
+    async def ask[T](self, call: partial[T], seconds: float) -> tuple[int, T]:
         """Have the child make a call. Returns the call's errno (0 for success) and its result. Raises OSError if the
         child doesn't answer."""
         self._socket.send(pickle.dumps(call))

@@ -23,14 +23,12 @@ from functools import partial
 from itertools import islice, takewhile
 from operator import attrgetter
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from volstore.linux import syscalls
 from volstore.linux.process import proc_stat, processes
 from volstore.linux.process.children import ask_child
 from volstore.linux.syscalls import FileFacts
-
-T = TypeVar("T")
 
 PASS_SECONDS = 60.0
 _MOST_ROUNDS = 50
@@ -176,7 +174,7 @@ class _Pass:
                 self._gaps.append(OSError(errno.EAGAIN, f"process {process.name} waits for storage, and can't be read"))
         return pickle.dumps((self._users, list(self._files), self._gaps[:]))
 
-    def _until_none_is_new(self, listing: Callable[[], list[T]], what: str) -> Iterator[T]:
+    def _until_none_is_new[T](self, listing: Callable[[], list[T]], what: str) -> Iterator[T]:
         """A process or a thread may start a successor and end before the pass reaches it. So one listing isn't
         enough."""
         seen: set[T] = set()

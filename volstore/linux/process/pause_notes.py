@@ -39,5 +39,5 @@ def seconds_since(directory: Path, pid: int) -> float:
 def _seconds_since(note: Path) -> float:
     try:
         return time.clock_gettime(time.CLOCK_BOOTTIME) - float(note.read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return math.inf

@@ -48,7 +48,7 @@ def life_of(pid: int) -> Life | None:
     """Read a process's status. Returns None if there is no such process, or if /proc hides it from this user."""
     try:
         return parse_life(Path(f"/proc/{pid}/stat").read_bytes())
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
+    except FileNotFoundError, ProcessLookupError, PermissionError:
         return None
 
 
@@ -77,7 +77,7 @@ def thread_ids(process: Path) -> list[int]:
     OSError."""
     try:
         return list(map(int, os.listdir(f"{process}/task")))  # noqa: PTH208
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return []
 
 
@@ -87,7 +87,7 @@ def thread_of(process: Path, id: int) -> Thread | None:
         # A search reads thousands of these files, and pathlib is slow.
         with open(f"{process}/task/{id}/stat", "rb", buffering=0) as file:  # noqa: PTH123
             stat = file.read(4096)
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
     name, fields = stat[stat.index(b"(") + 1 : stat.rindex(b")")].decode(errors="replace"), _fields(stat)
     flags = int(fields[_FLAGS])

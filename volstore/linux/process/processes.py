@@ -13,12 +13,9 @@ import subprocess
 from collections.abc import Awaitable, Callable, Iterable
 from functools import lru_cache
 from pathlib import Path
-from typing import Generic, TypeVar
 
 from volstore.common.programs import SYSTEM_PATH
 from volstore.linux.process import proc_stat
-
-T = TypeVar("T")
 
 MOST_NAMED = 5
 GATHER_SECONDS = 0.1
@@ -31,7 +28,7 @@ _waiting_readers: dict[Path, subprocess.Popen[bytes]] = {}
 """For each process whose memory was found locked, the child that still waits for the lock."""
 
 
-class SharedSearch(Generic[T]):
+class SharedSearch[T]:
     """Wraps a costly search, so that it runs once for all callers who are waiting for it.
 
     Each caller gets the result of a search that began after its call. So no result is older than that of a search of

@@ -52,7 +52,7 @@ def account(text: str) -> Account:
         raise ValueError(f"there is no group {group}") from None
     try:
         entry = pwd.getpwuid(int(user)) if user.isdecimal() else pwd.getpwnam(user)
-    except (KeyError, OverflowError):
+    except KeyError, OverflowError:
         if not user.isdecimal() or gid is None:
             raise ValueError(f"there is no user {user}; a number without an account needs :GROUP") from None
         entry = None

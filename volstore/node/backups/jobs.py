@@ -10,7 +10,7 @@ import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import structlog
@@ -29,8 +29,6 @@ from volstore.node.moments.passes import Pass
 from volstore.protocol import backup_jobs
 from volstore.protocol.backup_jobs import Backup, Catalogue, Check, InRepository, Prune, Report, Restore, Save, Setup
 from volstore.protocol.backup_targets import secrets_fault, target_fault
-
-G = TypeVar("G", bound=Setup | InRepository)
 
 _REFUSED = "FAILED_PRECONDITION"
 _MOST_NAMED = 10
@@ -53,7 +51,7 @@ class BackupJobs:
             backup_jobs.CHECK: partial(self._attempt, Check, _check),
         }
 
-    async def _attempt(
+    async def _attempt[G: Setup | InRepository](
         self, shape: type[G], do: Callable[[Job, Target, G], Awaitable[Catalogue | Report]], job: Job
     ) -> dict[str, str]:
         try:

@@ -13,15 +13,13 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from operator import attrgetter
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from urllib.parse import quote, unquote
 
 import msgspec
 
 from volstore.node.backups.top_directory import TopDirectory
 from volstore.protocol.backup_jobs import MOST_BACKUPS, Backup
-
-T = TypeVar("T")
 
 DATA_TAG, RECORD_TAG = "data", "good"
 NOTE_FILE = "volstore.json"
@@ -61,7 +59,7 @@ class Snapshot(msgspec.Struct, frozen=True):
         values = dict(tag.split("=", 1) for tag in self.tags if "=" in tag)
         return Origin(*(values.get(name, "") for name in Origin.__struct_fields__))
 
-    def value(self, tag: str, shape: type[T]) -> T | None:
+    def value[T](self, tag: str, shape: type[T]) -> T | None:
         """Return the value that `tags_of` has turned into tags, or None if the snapshot isn't of that kind."""
         if tag not in self.tags:
             return None

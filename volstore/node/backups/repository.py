@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import structlog
@@ -39,8 +39,6 @@ from volstore.node.backups.restic import (
 )
 from volstore.node.backups.top_directory import TopDirectory
 from volstore.protocol.backup_jobs import Backup
-
-T = TypeVar("T")
 
 OPEN_SECONDS = 60.0
 """How long the short commands wait for the target. A node runs one restic at a time, so a target that is away would
@@ -176,7 +174,7 @@ class Repository:
         for id in ids:
             try:
                 output = await self._run("cat", "lock", id, "--no-lock", patience=OPEN_SECONDS)
-            except (ResticFailed, Damaged):
+            except ResticFailed, Damaged:
                 continue  # The lock has just gone, or can't be read. Either way, restic signals nobody for it.
             if _decoded(output, _Lock, "lock").names_a_stranger():
                 return
@@ -406,7 +404,7 @@ class _Lock(msgspec.Struct, frozen=True):
             return False
         try:
             return not Path(f"/proc/{self.pid}/comm").read_bytes().startswith(b"restic")
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             return False
 
 
@@ -427,7 +425,7 @@ def _made(output: Output) -> _Made:
         raise ResticFailed(f"restic backup gave a summary that volstore can't read: {error}", 0, output) from None
 
 
-def _decoded(output: Output, shape: type[T], what: str) -> T:
+def _decoded[T](output: Output, shape: type[T], what: str) -> T:
     try:
         return msgspec.json.decode("\n".join(output.lines), type=shape)
     except msgspec.DecodeError as error:

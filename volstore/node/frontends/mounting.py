@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import structlog
 
@@ -43,8 +43,6 @@ from volstore.node.registry import Refused
 from volstore.node.work import RegistryUnavailable, is_hold
 from volstore.protocol import refusals
 from volstore.protocol.work import ATTACHED, READ, Attachment, Claim
-
-T = TypeVar("T")
 
 _ADOPTED = "mount"
 """The job name that adopted mounts get. Their own is unknown, so they get that of `volstore mount`."""
@@ -784,7 +782,7 @@ def _must_agree(wanted: WantedMount, state: str, *, read_only: bool) -> None:
         raise RequestFailed(f"{wanted.volume} is {state} there already, {mode}: unmount it first")
 
 
-def once(tasks: dict[str, asyncio.Task[T]], id: str, do: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
+def once[T](tasks: dict[str, asyncio.Task[T]], id: str, do: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
     """Return the task that `tasks` has under `id`, and start it if there is none. A task is removed when it ends.
 
     A failure of the servers or the host is only logged, because the task's owner tries again. Any other exception is a

@@ -47,7 +47,7 @@ def unit_of(pid: int) -> str:
     try:
         if parent_of(Path(f"/proc/{pid}")) != 1 or os.getsid(pid) != pid:
             return ""
-    except (ProcessLookupError, PermissionError):
+    except ProcessLookupError, PermissionError:
         return ""
     groups = (group for line in cgroup_of(pid).splitlines() for group in line.split("/"))
     return next((group for group in groups if group.endswith(".service")), "")

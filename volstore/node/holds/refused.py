@@ -269,7 +269,7 @@ class RefusalKeeper:
         is_overdue = self._clock() - refusal.last_at >= TRY_ANYWAY_SECONDS
         try:
             summary = await self._claiming.summary(use.namespace, use.volume)
-        except (Refused, RegistryUnavailable):  # The next look follows in a few seconds.
+        except Refused, RegistryUnavailable:  # The next look follows in a few seconds.
             return is_overdue
         was_free, refusal.was_free = refusal.was_free, not summary.holders
         return is_overdue or summary.holder_is_lost or (was_free and refusal.was_free)

@@ -123,7 +123,7 @@ def check(state_dir: Path, here: StateDirOwner, table: MountTable) -> None:
 def _refuse_newer(file: Path) -> None:
     try:
         version = msgspec.json.decode(file.read_bytes(), type=_Versioned).version
-    except (FileNotFoundError, msgspec.DecodeError):
+    except FileNotFoundError, msgspec.DecodeError:
         return  # `check` deals with a missing file and with a damaged file.
     if version > VERSION:
         raise WrongStateDir(

@@ -342,7 +342,7 @@ def _unseal(path: str) -> None:
     try:
         point = _point(path)
         os.getxattr(point, _OUR_SEAL)
-    except (OSError, HostRefused):  # The mount point is gone, or volstore hasn't sealed what is there now.
+    except OSError, HostRefused:  # The mount point is gone, or volstore hasn't sealed what is there now.
         return
     syscalls.set_immutable(point, on=False)
     os.removexattr(point, _OUR_SEAL)

@@ -61,7 +61,7 @@ class TakenAttempts:
         try:
             stored = msgspec.json.decode(file.read_bytes(), type=_StoredAttempts)
             self._taken = stored.attempts if stored.version == _VERSION else None
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             self._taken = None
         self.inherited = self._taken
         """The attempts that earlier node agents had taken on, or None if that is unknown."""
@@ -228,7 +228,7 @@ class VolumeOperations:
             try:
                 async with asyncio.timeout(lease.until - asked_at):
                     seconds = await self._registry.renew(operation.id, operation.attempt, lease.progress)
-            except (RegistryUnavailable, TimeoutError):
+            except RegistryUnavailable, TimeoutError:
                 pause = retry.failed()
                 continue
             if seconds is None:

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import dataclasses
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from volstore.node.frontends.claimed import Claims
 from volstore.node.frontends.claiming import RequestFailed, WantedMount
@@ -22,8 +22,6 @@ from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import DONE, Target
 from volstore.protocol.refusals import NEVER, NODE_CLOSED, TAKEN
 from volstore.protocol.volume_users import MOUNT_JOB
-
-T = TypeVar("T")
 
 MOUNT_SECONDS = 300.0
 _LOOK_SECONDS = 0.1
@@ -73,7 +71,7 @@ class VolumeAccess:
             yield mounted.directory
             await surveys.sync(mounted.directory)
 
-    async def read(
+    async def read[T](
         self,
         namespace: str,
         volume: str,
@@ -115,7 +113,7 @@ class VolumeAccess:
             try:
                 async with _until(why_over):
                     yield mounted
-            except (Yielded, asyncio.CancelledError):
+            except Yielded, asyncio.CancelledError:
                 # The unmount may have failed on the job's open files, and would wait before its next try.
                 asyncio.get_running_loop().call_later(_LOOK_SECONDS, self._reconciler.try_again, mounted.key)
                 raise

@@ -5,19 +5,16 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from volstore.node.moments import surveys
 from volstore.node.moments.pause import Pauses
 from volstore.node.moments.writers import Writers
 
-T = TypeVar("T")
-
 SNAPSHOT, UNCHANGED, PAUSED = "snapshot", "unchanged", "paused"
 
 
 @dataclass(frozen=True)
-class Pass(Generic[T]):
+class Pass[T]:
     """What one pass must read. `earlier` is the result of the pass before it, on which it can build. With `force`, it
     must read even the files whose timestamps haven't changed."""
 
@@ -27,7 +24,7 @@ class Pass(Generic[T]):
 
 
 @dataclass(frozen=True)
-class Reading(Generic[T]):
+class Reading[T]:
     """The `result` of the last pass.
 
     - `how` is SNAPSHOT, UNCHANGED or PAUSED if the pass has read one moment. If not, it is "", and `why_not` says why.
@@ -41,7 +38,7 @@ class Reading(Generic[T]):
     may_be_parent: bool = True
 
 
-async def read_live(
+async def read_live[T](
     directory: str,
     one_pass: Callable[[Pass[T]], Awaitable[T]],
     pause_seconds: float,
@@ -66,7 +63,7 @@ async def read_live(
     return explained(last, *reasons or ["its writer wasn't paused: it is new, on another host, or in no service"])
 
 
-async def _watched(
+async def _watched[T](
     one_pass: Callable[[Pass[T]], Awaitable[T]], wanted: Pass[T], exclude: Collection[str]
 ) -> Reading[T]:
     """Make a pass over a live mount, between two surveys."""
@@ -79,6 +76,6 @@ async def _watched(
     return Reading(result, "", f"{why} while the volume was read", may_be_parent=after.is_marked)
 
 
-def explained(reading: Reading[T], *reasons: str) -> Reading[T]:
+def explained[T](reading: Reading[T], *reasons: str) -> Reading[T]:
     """Add to the reasons why a reading isn't of one moment."""
     return reading if reading.how else dataclasses.replace(reading, why_not="; ".join((reading.why_not, *reasons[:3])))

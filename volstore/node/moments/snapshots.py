@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import structlog
 
@@ -19,8 +19,6 @@ from volstore.linux.mounts import mountinfo
 from volstore.node.moments.cancelling import cancelled_by
 from volstore.node.plugins.plugins import Plugin, Plugins
 from volstore.node.reconcile.paths import VolumeKey
-
-T = TypeVar("T")
 
 CALL_SECONDS = 120.0
 LOOK_SECONDS = 5.0
@@ -64,7 +62,7 @@ class Snapshots:
                 return
         self._clean.add(plugin.id)
 
-    async def read(self, key: VolumeKey, read: Callable[[str], Awaitable[T]]) -> T:
+    async def read[T](self, key: VolumeKey, read: Callable[[str], Awaitable[T]]) -> T:
         """Call `read` with the mount point of a new snapshot. Raises NoSnapshot, also after `read` has begun."""
         if (plugin := self._plugins.get(key.plugin_id)) is None or not _may_serve(plugin):
             raise NoSnapshot

@@ -20,15 +20,13 @@ from array import array
 from collections.abc import Callable, Collection
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from volstore.linux.filesystem import files as kernel
 from volstore.linux.filesystem import trees
 from volstore.linux.filesystem.changes import Survey, Watch
 from volstore.linux.process import children
 from volstore.protocol.backup_options import matcher
-
-T = TypeVar("T")
 
 STALLED_SECONDS = 600.0
 """A survey fails if it hasn't got to another file, or another part of a file, for so many seconds."""
@@ -110,7 +108,7 @@ def _after(before: Before, watch: Watch) -> After:
     return After(watch.has_changed(before.survey, mark), example, is_marked)
 
 
-async def _in_child(directory: str, work: Callable[[Watch], T], exclude: Collection[str] = ()) -> T:
+async def _in_child[T](directory: str, work: Callable[[Watch], T], exclude: Collection[str] = ()) -> T:
     pulse = _Pulse()
 
     def answer() -> bytes:

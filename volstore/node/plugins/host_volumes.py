@@ -14,7 +14,7 @@ import shutil
 import stat
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 import msgspec
 import structlog
@@ -47,7 +47,6 @@ _SHOWN = 500
 _NAME = re.compile(r"[a-zA-Z0-9_-]{1,64}")
 _ID = re.compile(r"[0-9a-f-]{36}")
 _NEW, _TRASH = ".new-", ".deleted-"
-T = TypeVar("T")
 
 
 class CannotDo(Exception):
@@ -228,7 +227,7 @@ def _error(said: str) -> str:
         return ""
 
 
-def _decoded(said: str, kind: type[T]) -> T:
+def _decoded[T](said: str, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(said, type=kind)
     except (msgspec.DecodeError, UnicodeEncodeError) as error:

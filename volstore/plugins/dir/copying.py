@@ -150,7 +150,7 @@ def _run_cp(paths: _Paths, space: Room, stop: threading.Event) -> bool:
     return is_whole
 
 
-def _complaints(process: subprocess.Popen[bytes], space: Room, stop: threading.Event) -> Generator[str, None, None]:
+def _complaints(process: subprocess.Popen[bytes], space: Room, stop: threading.Event) -> Generator[str]:
     """Yield the lines of cp's errors until cp ends, and watch the free space meanwhile."""
     assert process.stderr is not None
     pipe, rest = process.stderr.fileno(), b""

@@ -56,7 +56,7 @@ def found_at(path: Path) -> os.stat_result | None:
     """
     try:
         return path.lstat()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
 
 

@@ -144,7 +144,7 @@ class DirPlugin:
         try:
             await self._reach_folder(fresh=False)
             report = await self._reporter.report(with_contents)
-        except (RootIsDenied, PermissionError):
+        except RootIsDenied, PermissionError:
             if self.shared is None:
                 raise
             return self._reporter.bare(ROOT_IS_DENIED)

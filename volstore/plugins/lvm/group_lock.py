@@ -53,6 +53,6 @@ async def _is_granted(node_socket: Path, request: dict[str, str], tell: Callable
     except control_socket.Refused as error:
         text = f"volume group {request['GroupName']} is shared, and this host gets no turn to change it"
         raise Refusal("FAILED_PRECONDITION", f"{text}: {error}") from None
-    except (FileNotFoundError, ConnectionError):
+    except FileNotFoundError, ConnectionError:
         return False
     return False

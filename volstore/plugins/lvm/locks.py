@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import TypeVar
 
 from volstore.common.tasks import Supervisor, log_only
 from volstore.csi.serving import Refusal
@@ -14,8 +13,6 @@ from volstore.linux.filesystem.lock_files import locked
 
 WAIT_SECONDS = 45.0
 """A call that can't begin within this time is answered with ABORTED and the reason. Its caller repeats it."""
-
-T = TypeVar("T")
 
 
 class Locks:
@@ -25,7 +22,7 @@ class Locks:
         self.directory = directory
         self._tasks = Supervisor(log_only)
 
-    async def on_device(self, name: str, work: Callable[[int], Awaitable[T]]) -> T:
+    async def on_device[T](self, name: str, work: Callable[[int], Awaitable[T]]) -> T:
         """Do `work` while nothing else on this host works on the volume's device. `work` gets the lock. Without it, a
         `mount` that a killed plugin has left could finish after the volume has been reported as gone."""
 
@@ -34,7 +31,7 @@ class Locks:
 
         return await self.to_its_end(acquire, work, lambda: f"another call about {name} is running")
 
-    async def to_its_end(
+    async def to_its_end[T](
         self,
         acquire: Callable[[AsyncExitStack], Awaitable[int]],
         work: Callable[[int], Awaitable[T]],

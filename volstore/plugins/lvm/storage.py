@@ -12,7 +12,6 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
-from typing import TypeVar
 
 from volstore.common.tasks import Supervisor, log_only, wait_for
 from volstore.csi.serving import Refusal
@@ -30,8 +29,6 @@ PROBE_SECONDS = 4.0
 READ_AGAIN_SECONDS = 20.0
 """A probe reads the group if the last reading is older than this, and so notices a disk that another host has added."""
 OPEN_AGAIN_SECONDS = 3.0
-
-T = TypeVar("T")
 
 
 class Storage:
@@ -106,12 +103,12 @@ class Storage:
         self._latest, self._read_at, self._why_unread = group, time.monotonic(), ""
         return group
 
-    async def change(self, work: Callable[[Changes], Awaitable[T]]) -> T:
+    async def change[T](self, work: Callable[[Changes], Awaitable[T]]) -> T:
         """Do `work` while no other process, on any host, changes the group."""
         await self.latest()
         return await self._change(work)
 
-    async def _change(self, work: Callable[[Changes], Awaitable[T]]) -> T:
+    async def _change[T](self, work: Callable[[Changes], Awaitable[T]]) -> T:
         async def acquire(held: AsyncExitStack) -> int:
             await held.enter_async_context(self._change_lock)
             held.callback(self._waits, "")

@@ -11,7 +11,6 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import TypeVar
 
 from volstore.csi.serving import Refusal
 from volstore.linux.filesystem.lock_files import locked
@@ -33,7 +32,6 @@ READ_AGAIN_SECONDS = 600.0
 """While the pool's status stays the same, LVM reads the group only so often."""
 _SETUP = "volstore setup node --replicated"
 
-T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
@@ -70,7 +68,7 @@ class Pool:
                 cure = self.cure(f"run `lvextend {option} +SIZE {self.settings.group}/{POOL}` there")
                 raise Refusal("FAILED_PRECONDITION", f"{part}the thin pool in {self.settings.name} is full: {cure}")
 
-    async def use(self, work: Callable[[CopyChanges], Awaitable[T]]) -> T:
+    async def use[T](self, work: Callable[[CopyChanges], Awaitable[T]]) -> T:
         """Do `work` on a pool that works, though it may be full, while nothing else changes the group. Raises Refusal
         with FAILED_PRECONDITION, or with a code that gives no verdict."""
 

@@ -8,7 +8,7 @@ from collections.abc import Coroutine, Mapping, Sequence
 from functools import partial
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 import msgspec
@@ -54,8 +54,6 @@ from volstore.setup.storage import address_towards_servers
 _HEADING = "This host's storage for replicated volumes. Change it with `volstore setup node --replicated`."
 _SETTINGS = "replicated.toml"
 _REPLACE = "`volstore volume copy replace`"
-
-T = TypeVar("T")
 
 
 def from_options(
@@ -267,7 +265,7 @@ async def _group_if_any(name: str) -> Group | None:
     return await groups.read(name) if name in await groups.names() else None
 
 
-def _run(work: Coroutine[Any, Any, T]) -> T:
+def _run[T](work: Coroutine[Any, Any, T]) -> T:
     try:
         return asyncio.run(work)
     except (Refusal, OSError) as error:

@@ -134,7 +134,7 @@ def _parsed(text: str, where: str) -> list[bytes]:
             continue
         try:
             key = base64.b64decode(word, validate=True)
-        except (binascii.Error, ValueError):
+        except binascii.Error, ValueError:
             key = b""
         if len(key) != KEY_BYTES:
             raise KeysError(f"{where}, line {number}: a key is {KEY_BYTES} random bytes in base64, 44 characters")

@@ -348,7 +348,7 @@ class Leading:
                 )
                 if outcome.status == 200:
                     _log.warning("node_missed_heartbeat", node=node_id, name=node.name)
-            except (NoLeader, Overloaded):
+            except NoLeader, Overloaded:
                 self._heartbeats.postpone(node_id, _RETRY_AFTER)
             finally:
                 self._going_down.discard(node_id)

@@ -179,7 +179,7 @@ class Timekeeper:
             return
         try:
             await self._registry.submit(command, asyncio.get_running_loop().time() + _DEADLINE)
-        except (NoLeader, Overloaded):
+        except NoLeader, Overloaded:
             return  # The next round tries again.
         if not measured:
             self._began()

@@ -138,7 +138,7 @@ def succeeded(state: State, operation: rows.VolumeOperation, result: rows.CallRe
         return
     row = old or _new(state, operation, result)
     if INCONSISTENT in result.context and state.has(levels.INCONSISTENT_SNAPSHOTS):
-        row = rows.MarkedSnapshot(**asdict(rows.full_snapshot(row)) | {"inconsistent": True})
+        row = rows.MarkedSnapshot(**{**asdict(rows.full_snapshot(row)), "inconsistent": True})
     if old is None:
         _record(state, row, "", row.name)
     row = replace(row, size=result.size, ready=result.ready, late_until=max(row.late_until, operation.late_until))

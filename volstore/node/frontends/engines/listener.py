@@ -116,7 +116,7 @@ async def _converse(connection: socket.socket, answering: Answering) -> None:
         except RequestFailed as error:
             writer.write(_answer("500 Internal Server Error", {"Err": str(error)}))
         await writer.drain()
-    except (NoAnswer, ConnectionError):
+    except NoAnswer, ConnectionError:
         pass
     finally:
         writer.close()
@@ -131,7 +131,7 @@ async def _read(reader: asyncio.StreamReader, pid: int) -> EngineRequest:
             if line is None or size > LONGEST_BODY:
                 raise RequestFailed(f"a volume plugin takes POST requests of at most {LONGEST_BODY} bytes")
             body = await reader.readexactly(size)
-    except (TimeoutError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
+    except TimeoutError, asyncio.IncompleteReadError, asyncio.LimitOverrunError:
         raise NoAnswer from None
     return EngineRequest(
         method=line[1].decode("latin-1"),

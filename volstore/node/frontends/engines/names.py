@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import structlog
@@ -218,10 +218,7 @@ class _News(msgspec.Struct, rename="pascal"):
     whole: bool
 
 
-T = TypeVar("T")
-
-
-def _decoded(answer: Answer, kind: type[T]) -> T:
+def _decoded[T](answer: Answer, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(answer.text, type=kind)
     except msgspec.DecodeError as error:

@@ -207,7 +207,7 @@ class VolumePlugin:
         try:
             async with asyncio.timeout(STATUS_SECONDS):
                 summary = await self._holds.claiming.summary(self._namespace, volume)
-        except (TimeoutError, RegistryUnavailable):
+        except TimeoutError, RegistryUnavailable:
             return unknown
         except Refused as error:
             return {"Error": str(error)}
@@ -246,7 +246,7 @@ class VolumePlugin:
         try:
             async with asyncio.timeout(ASK_SECONDS):
                 return not by_podman and await self._holds.claiming.is_lost(self._namespace, volume)
-        except (TimeoutError, RegistryUnavailable):
+        except TimeoutError, RegistryUnavailable:
             return True
 
     async def _create(self, request: EngineRequest) -> None:
@@ -388,7 +388,7 @@ class VolumePlugin:
         the ending READ_ONLY."""
         try:
             volume = await self._read(f"/v1/volume/csi/{segment(name)}", ASK_SECONDS)
-        except (Refused, RegistryUnavailable):
+        except Refused, RegistryUnavailable:
             return False
         return all(mode["AccessMode"].endswith("reader-only") for mode in volume["RequestedCapabilities"] or [volume])
 
