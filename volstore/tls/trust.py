@@ -11,13 +11,23 @@ from pathlib import Path
 _PEM = re.compile(b"-----BEGIN (CERTIFICATE|X509 CRL)-----")
 
 
+def verifying(*, cafile: Path | None = None, cadata: str | None = None) -> ssl.SSLContext:
+    """Return Python's default context, but let it accept certificates that lack optional extensions, as curl does.
+
+    Python's strict mode refuses an authority that has no key usage, and `openssl req -x509` makes such authorities.
+    """
+    context = ssl.create_default_context(cafile=cafile, cadata=cadata)
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    return context
+
+
 def trusting(*files: Path) -> ssl.SSLContext:
     """Return a context that trusts the authorities in the PEM `files`, and obeys the revocation lists in them. Without
     a file it trusts the system's authorities.
 
     Raises OSError if a file can't be used, and ValueError if a revocation list is invalid.
     """
-    context = ssl.create_default_context(cafile=files[0] if files else None)
+    context = verifying(cafile=files[0] if files else None)
     for file in files[1:]:
         context.load_verify_locations(file)
     if lists := [file for file in files if b"-----BEGIN X509 CRL-----" in file.read_bytes()]:

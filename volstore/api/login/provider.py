@@ -21,6 +21,7 @@ import aiohttp
 
 from volstore.common.reasons import reason_of
 from volstore.common.text import is_loopback
+from volstore.tls.trust import verifying
 
 SECONDS = 5.0
 """A request to a provider may take so many seconds."""
@@ -96,7 +97,7 @@ def proxy_for(url: str) -> str | None:
 
 
 _reading = threading.Lock()
-_default_context = cache(ssl.create_default_context)
+_default_context = cache(verifying)
 
 
 def system_authorities() -> ssl.SSLContext:
@@ -113,7 +114,7 @@ async def ask(
     proxy = proxy_for(url)
     through = " through HTTPS_PROXY" if proxy else ""
     try:
-        tls = ssl.create_default_context(cadata=ca) if ca else await asyncio.to_thread(system_authorities)
+        tls = verifying(cadata=ca) if ca else await asyncio.to_thread(system_authorities)
         timeout = aiohttp.ClientTimeout(total=SECONDS)
         async with (
             aiohttp.ClientSession(timeout=timeout) as session,

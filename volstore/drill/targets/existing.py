@@ -28,6 +28,7 @@ from volstore.drill.faults.watchdog import Watchdog, heal
 from volstore.drill.scenario import too_few
 from volstore.drill.targets.target import Access, Fault, FaultKind, TargetError, TargetServer, run
 from volstore.drill.volumes import remove_volumes
+from volstore.tls.trust import verifying
 
 # Reads the file of an existing cluster: the URLs of its servers, and the commands that break and heal them.
 #
@@ -222,11 +223,11 @@ def _access(path: Path, file: _File, environment: Mapping[str, str]) -> Access:
             token = parse_token(read_text(folder / file.token_file), file.token_file)
         if bool(file.cert_file) != bool(file.key_file):
             raise TargetError(f"{path}: give both cert_file and key_file, or none")
-        tls = ssl.create_default_context(cafile=folder / file.ca_file) if file.ca_file else None
+        tls = verifying(cafile=folder / file.ca_file) if file.ca_file else None
         if file.ca:
             tls = _trusting(file.ca, path)
         if file.cert_file:
-            tls = tls or ssl.create_default_context()
+            tls = tls or verifying()
             tls.load_cert_chain(folder / file.cert_file, folder / file.key_file)
     except (OSError, Unreadable) as error:
         raise TargetError(f"{path}: can't use the token or certificate files that it names: {error}") from None
@@ -235,7 +236,7 @@ def _access(path: Path, file: _File, environment: Mapping[str, str]) -> Access:
 
 def _trusting(authority: str, path: Path) -> ssl.SSLContext:
     try:
-        return ssl.create_default_context(cadata=authority.encode("ascii", "ignore").decode() or " ")
+        return verifying(cadata=authority.encode("ascii", "ignore").decode() or " ")
     except ssl.SSLError:
         raise TargetError(f"{path}: ca: it has no certificate in PEM; print the file again") from None
 
