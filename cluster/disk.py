@@ -7,6 +7,7 @@ import errno
 import fcntl
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
@@ -121,6 +122,8 @@ class RealDisk:
             self.path.mkdir(mode=0o700, parents=True)
             _sync_directory(self.path.parent)
         if not self.path.is_dir():
+            with suppress(FileNotFoundError, NotADirectoryError):
+                self.path.stat()  # This raises the errors that `is_dir` hides, such as a refused permission.
             raise FileNotFoundError(errno.ENOENT, "there is no such data directory", str(self.path))
         self._worker = Worker("disk")
 

@@ -22,6 +22,7 @@ from volstore.agent.config import AgentConfig
 from volstore.api.operator.cluster_admin import NewPeer, Past, PeerView, Reach, ServerStatus
 from volstore.api.operator.endpoints import Compacted
 from volstore.api.operator.health import SLOW_SYNC
+from volstore.common import paths
 from volstore.common.quorum import majority
 from volstore.common.tasks import Supervisor
 from volstore.common.text import bare_token, command_line
@@ -205,7 +206,7 @@ async def cluster_to_serve(config: AgentConfig, members: MembersClient) -> str:
 
 def _held(config: AgentConfig) -> identity.DataIdentity | None:
     """Return the identity that the data directory has stored, or None if the directory is new."""
-    if not config.data_dir.is_dir():
+    if not paths.is_dir(config.data_dir):
         return None
     disk = RealDisk(config.data_dir, create=False)
     try:

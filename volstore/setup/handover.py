@@ -14,6 +14,7 @@ from typing import Any
 
 from volstore.backup.destinations import S3, has_s3_variables
 from volstore.cli_common.output import Failed, echo
+from volstore.common import paths
 from volstore.server.config.keys import keys_text, new_key
 from volstore.setup.machine import Machine, write_once
 
@@ -46,14 +47,14 @@ def take_over(machine: Machine, handover: Mapping[str, Any]) -> dict[str, object
 def _set_other_keys_aside(file: Path, wanted: str) -> None:
     """`volstore setup remove` leaves the keys of backups. They may be outdated or those of another cluster, so the new
     server must not use them, but they may also be the last keys of some backups."""
-    if file.exists() and file.read_bytes() != wanted.encode():
+    if paths.exists(file) and file.read_bytes() != wanted.encode():
         names = (file.with_name(f"{file.name}.{number}") for number in count(1))
         aside = file.rename(next(name for name in names if not os.path.lexists(name)))
         echo(f"Kept this machine's earlier keys of registry backups in {aside}")
 
 
 def _lines(file: Path) -> list[str]:
-    return [line.strip() for line in file.read_text(errors="replace").splitlines()] if file.exists() else []
+    return [line.strip() for line in file.read_text(errors="replace").splitlines()] if paths.exists(file) else []
 
 
 def check_backup_place(machine: Machine, handover: Mapping[str, Any]) -> None:
@@ -62,7 +63,7 @@ def check_backup_place(machine: Machine, handover: Mapping[str, Any]) -> None:
     if not place:
         return
     if not place.startswith(S3):
-        if not Path(place).is_dir():
+        if not paths.is_dir(Path(place)):
             raise Failed(
                 f"Error: the cluster saves its backups in {place}, which this machine lacks: mount that shared folder "
                 "here, and repeat this command. No data was copied"

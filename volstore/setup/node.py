@@ -17,6 +17,7 @@ import click
 from volstore.cli_common.node_socket import NoAgent, answer
 from volstore.cli_common.output import Failed, complain, echo
 from volstore.client import ClientError, Connection, SyncClient
+from volstore.common import paths
 from volstore.common.settings import ConfigError
 from volstore.common.text_files import Unreadable, parse_toml, read_text
 from volstore.csi.codes import NOT_SENT
@@ -123,7 +124,7 @@ class NodeSetup:
 
     def _client(self, settings: NodeSettings, secret: str | None = None) -> SyncClient:
         """Make a client for the node's servers. It uses the node's own token, unless a `secret` is given."""
-        known = self._servers() if (self._state / "servers").exists() else []
+        known = self._servers() if paths.exists(self._state / "servers") else []
         servers = ",".join(dict.fromkeys([*known, *settings.servers]))
         return SyncClient(
             Connection(servers, secret or secret_in(self._secret), cacert=str(self._machine.ca)), patience=0
@@ -132,7 +133,7 @@ class NodeSetup:
     def _class_maker(self, settings: NodeSettings) -> SyncClient | None:
         """Make a client whose token may create a class: the token of a server on this machine, or else the join token.
         Returns None if there is neither."""
-        if (admin_token := self._machine.etc / "admin-token").exists():
+        if paths.exists(admin_token := self._machine.etc / "admin-token"):
             return self._client(settings, secret_in(admin_token))
         return None if self._token is None else self._client(settings, self._token.secret)
 
@@ -140,7 +141,7 @@ class NodeSetup:
         """Refuse options that contradict what the machine has already. Returns the node's present settings, if any."""
         try:
             check_cluster(self._machine, self._token)
-            present = self._load() if self._settings.exists() else None
+            present = self._load() if paths.exists(self._settings) else None
         except CertificateError as error:
             raise Failed(f"Error: {error}") from None
         except OSError as error:

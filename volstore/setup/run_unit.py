@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from volstore.cli_common.output import Failed, complain, echo
+from volstore.common import paths
 from volstore.common.private_files import replace_private, sync_folder
 from volstore.common.programs import SYSTEM_PATH
 from volstore.linux.engines.containers import cgroup_of
@@ -162,7 +163,7 @@ class RunUnit:
 
     def enable(self, text: str) -> None:
         for file, content in ((self._exemption, _NO_RESTART.encode()), (self.file, text.encode())):
-            if not file.exists() or (is_marked(file) and file.read_bytes() != content):
+            if not paths.exists(file) or (is_marked(file) and file.read_bytes() != content):
                 file.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
                 replace_private(file, content)
                 file.chmod(0o644)

@@ -25,6 +25,7 @@ from typing import Protocol
 
 from volstore import shipped
 from volstore.cli_common.output import Failed, complain, echo
+from volstore.common import paths
 from volstore.common.private_files import replace_private
 from volstore.common.programs import find_program
 from volstore.linux.process.proc_stat import life_of, parse_life
@@ -357,7 +358,7 @@ def _outdated() -> list[shipped.File]:
         return []
     wanted = [*shipped.files(str(UNITS), str(_home())), *_ways_into_sandboxes()]
     marked = [shipped.File(file.path, file.text + MARK, file.mode) for file in wanted]
-    return [file for file in marked if not file.path.exists() or _is_older(file)]
+    return [file for file in marked if not paths.exists(file.path) or _is_older(file)]
 
 
 def _is_older(file: shipped.File) -> bool:

@@ -8,6 +8,8 @@ import re
 import ssl
 from pathlib import Path
 
+from volstore.common import paths
+
 _PEM = re.compile(b"-----BEGIN (CERTIFICATE|X509 CRL)-----")
 
 
@@ -51,7 +53,7 @@ def pem_files(folder: Path) -> list[Path]:
 
     Raises OSError if a file can't be read, and ValueError if there is no such file.
     """
-    found = [file for file in folder.rglob("*") if file.is_file() and _PEM.search(file.read_bytes())]
+    found = [file for file in folder.rglob("*") if paths.is_file(file) and _PEM.search(file.read_bytes())]
     if not found:
         raise ValueError(f"{folder} is no folder with certificates in PEM files")
     return sorted(found)

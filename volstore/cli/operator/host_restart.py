@@ -21,6 +21,7 @@ from volstore.cli.operator.health import risk_of_restarting, started_at
 from volstore.cli_common.output import Failed, complain, echo
 from volstore.client import ClientError, Connection, SyncClient, segment
 from volstore.client.members import MEMBERS
+from volstore.common import paths
 from volstore.common.text_files import Unreadable, read_text
 from volstore.protocol.versions import too_old_servers
 from volstore.setup.machine import Machine
@@ -73,8 +74,8 @@ def _own_server(machine: Machine) -> tuple[str, SyncClient]:
 
 def _renew_files(machine: Machine) -> None:
     """Write the units and drop-ins that a repeated setup would write. A host that was set up by hand is left alone."""
-    is_node = (machine.etc / "node.toml").exists() and (machine.lib / "node/token").exists()
-    if not (is_node or (machine.etc / "admin-token").exists()):
+    is_node = paths.exists(machine.etc / "node.toml") and paths.exists(machine.lib / "node/token")
+    if not (is_node or paths.exists(machine.etc / "admin-token")):
         return
     services = Systemd(machine)
     program_for_units()
@@ -114,7 +115,7 @@ def _to_restart(*patterns: str) -> list[str]:
 def _restart_server(machine: Machine) -> None:
     if not _to_restart("volstore.service"):
         return
-    if not (machine.etc / "admin-token").exists():
+    if not paths.exists(machine.etc / "admin-token"):
         raise Failed(
             "Error: the server wasn't restarted, because it has no token from `volstore setup` to ask the others: use "
             "`volstore operator restart-plan`"

@@ -15,6 +15,7 @@ from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path
 
+from volstore.common import paths
 from volstore.common.private_files import replace_private
 from volstore.linux.process import children
 from volstore.node.backups.restic import MOST_FAILED_FILES
@@ -60,11 +61,11 @@ def _write_anew(path: Path, content: bytes) -> None:
 
 
 def _noted(note: Path) -> bytes:
-    return note.read_bytes() if note.exists() else b""
+    return note.read_bytes() if paths.exists(note) else b""
 
 
 def _mark(mark: Path, *, was_filled: bool) -> None:
-    if mark.exists():
+    if paths.exists(mark):
         return
     with os.scandir(mark.parent) as entries:
         if not was_filled and any(entry.name != "lost+found" for entry in entries):

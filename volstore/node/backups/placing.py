@@ -8,6 +8,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from volstore.common import paths
 from volstore.linux.mounts import mountinfo
 from volstore.linux.process import children
 from volstore.protocol.backup_jobs import Catalogue
@@ -28,5 +29,5 @@ async def with_place(page: Catalogue, target: str) -> Catalogue:
 
 def _look(target: Path) -> bytes:
     folder = target.resolve()
-    marked = (one for one in (folder, *folder.parents) if any((one / name).is_file() for name in _MARKS_OF_STORAGE))
+    marked = (one for one in (folder, *folder.parents) if any(paths.is_file(one / name) for name in _MARKS_OF_STORAGE))
     return msgspec.json.encode((mountinfo.is_local(folder), str(next(marked, ""))))

@@ -13,6 +13,7 @@ from urllib.parse import quote
 
 import structlog
 
+from volstore.common import paths
 from volstore.node.reconcile.observe import PUBLISHED
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.reconcile.record import Record
@@ -55,7 +56,7 @@ class DeviceLinks:
         if link.is_symlink():
             if str(link.readlink()) == target:
                 return
-            if self._is_ours(link) or not link.exists():
+            if self._is_ours(link) or not paths.exists(link):
                 link.unlink()
         link.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
         link.symlink_to(target)

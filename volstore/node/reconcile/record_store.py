@@ -12,6 +12,7 @@ from pathlib import Path
 
 import msgspec
 
+from volstore.common import paths
 from volstore.common.private_files import UNFINISHED, replace_private
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.record import Record
@@ -42,7 +43,7 @@ class RecordStore:
         """What the files contain, so that an unchanged record isn't written again. The reconciler's record may differ
         from the file without any step, for example after a reboot."""
         try:
-            self.is_new = not directory.exists()
+            self.is_new = not paths.exists(directory)
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except OSError as error:

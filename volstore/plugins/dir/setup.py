@@ -16,6 +16,7 @@ from pathlib import Path
 import click
 
 from volstore.cli_common.output import Failed, complain, echo
+from volstore.common import paths
 from volstore.formats.toml import toml
 from volstore.linux.mounts import mountinfo
 from volstore.plugins.dir import NAME, files, identity, local_folder, nfs, shared_folder
@@ -205,7 +206,7 @@ class SharedStorage:
                 with _mounted(self._export) as folder:
                     yield folder
                 return
-            exists = self._directory.is_dir()  # first, as this sets off an automount
+            exists = paths.is_dir(self._directory)  # first, as this sets off an automount
             if point := shared_folder.unmounted_above(self._directory):
                 raise Failed(f"Error: nothing is mounted at {point}, which /etc/fstab lists: mount it first")
             if not exists:

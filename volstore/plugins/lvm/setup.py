@@ -13,6 +13,7 @@ from pathlib import Path
 import click
 
 from volstore.cli_common.output import Failed, complain
+from volstore.common import paths
 from volstore.csi.serving import Refusal
 from volstore.plugins.lvm import NAME, declaration
 from volstore.plugins.lvm import group as groups
@@ -91,7 +92,7 @@ class LvmStorage:
                     "there. If these are meant to be two groups, rename one with `vgrename`"
                 )
         text = f"OPTIONS={' '.join(self._options)}\n{MARK}".encode()
-        old = self._options_file.read_bytes() if self._options_file.exists() else None
+        old = self._options_file.read_bytes() if paths.exists(self._options_file) else None
         if old != text:
             write(self._options_file, text)
         return old not in (None, text)

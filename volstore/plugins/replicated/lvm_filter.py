@@ -10,6 +10,7 @@ import re
 from pathlib import Path
 
 from volstore.cli_common.output import complain, echo
+from volstore.common import paths
 from volstore.common.private_files import replace_private
 from volstore.setup.machine import Step
 
@@ -26,7 +27,7 @@ _ACCEPTS_ALL = re.compile(rb'(?m)^(?![^#\n]*global_filter)[^#\n]*("a(.)\.\*/?\2"
 
 
 def _content(name: str) -> bytes:
-    return (FOLDER / name).read_bytes() if (FOLDER / name).exists() else b""
+    return (FOLDER / name).read_bytes() if paths.exists(FOLDER / name) else b""
 
 
 def _replace(file: Path, content: bytes) -> None:
@@ -40,7 +41,7 @@ def add() -> None:
     file, own = FOLDER / "lvmlocal.conf", _content("lvmlocal.conf")
     settings = own + b"\n" + _content("lvm.conf")
     # With a devices file, LVM reads only the devices in it, and complains of any filter.
-    if not file.exists() or (FOLDER / "devices/system.devices").exists():
+    if not paths.exists(file) or paths.exists(FOLDER / "devices/system.devices"):
         return
     if found := _ACCEPTS_ALL.search(settings):
         complain(

@@ -6,6 +6,7 @@ import os
 import shutil
 from pathlib import Path
 
+from volstore.common import paths
 from volstore.csi.serving import Refusal
 from volstore.linux.devices.loop_files import devices_of
 from volstore.linux.filesystem.files import sync_file_system
@@ -22,7 +23,7 @@ _LEFT_FREE = 256 * 2**20
 
 def check_size(file: Path, size: int) -> None:
     """Raises Refusal and OSError."""
-    present = file.stat().st_size if file.exists() else 0
+    present = file.stat().st_size if paths.exists(file) else 0
     if size < present:
         raise Refusal("OUT_OF_RANGE", f"{file} can't shrink: give at least its size, which is {present // 2**20}MiB")
     free = shutil.disk_usage(next(filter(Path.exists, (file, *file.parents)))).free

@@ -22,6 +22,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple, NoReturn
 
+from volstore.common import paths
 from volstore.common.private_files import replace_private
 from volstore.csi import threads
 from volstore.linux import syscalls
@@ -207,7 +208,9 @@ def main() -> None:
     except OSError as error:
         sys.exit(f"Error: {PROBE}: {error.strerror or error}. Check its disk, and delete that file if it exists")
     # After a kill, the record has the settings from before the first start.
-    changes = without_watchdog(json.loads(RESET_RECORD.read_text()), _run) if RESET_RECORD.exists() else _changes(table)
+    changes = (
+        without_watchdog(json.loads(RESET_RECORD.read_text()), _run) if paths.exists(RESET_RECORD) else _changes(table)
+    )
     replace_private(RESET_RECORD, json.dumps(changes).encode())
     signal.signal(signal.SIGTERM, _stop)
     try:

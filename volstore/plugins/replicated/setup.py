@@ -14,6 +14,7 @@ import click
 import msgspec
 
 from volstore.cli_common.output import Failed, complain, echo
+from volstore.common import paths
 from volstore.common.units import parse_size
 from volstore.csi.serving import Refusal
 from volstore.formats.toml import toml
@@ -66,7 +67,7 @@ def from_options(
     reset_on_failure: bool = False,
 ) -> list[ReplicatedStorage]:
     """Raises click.UsageError."""
-    if replicated is None and (replicate_on is not None or reset_on_failure) and (machine.etc / _SETTINGS).exists():
+    if replicated is None and (replicate_on is not None or reset_on_failure) and paths.exists(machine.etc / _SETTINGS):
         replicated = load(machine.etc / _SETTINGS).option() or None
     if replicated is None:
         if replicate_on is not None:
@@ -84,7 +85,7 @@ def from_options(
 
 
 def adjust_host(machine: Machine) -> None:
-    if machine.directory is None and (machine.etc / _SETTINGS).exists():
+    if machine.directory is None and paths.exists(machine.etc / _SETTINGS):
         lvm_filter.add()
         stop_agent_before_vpn(machine, load(machine.etc / _SETTINGS).address)
 
@@ -95,7 +96,7 @@ def left_behind(machine: Machine) -> list[Path]:
 
 
 def stopping_steps(machine: Machine) -> list[Step]:
-    if not (machine.etc / _SETTINGS).exists():
+    if not paths.exists(machine.etc / _SETTINGS):
         return []
     settings = load(machine.etc / _SETTINGS)
     words = f"stop the devices of replicated volumes, whose data stays in {settings.name}"
@@ -151,7 +152,7 @@ class ReplicatedStorage:
         return [*([self._file] if self._size else []), self._settings]
 
     def _present(self) -> Settings | None:
-        return load(self._settings) if self._settings.exists() else None
+        return load(self._settings) if paths.exists(self._settings) else None
 
     def check(self) -> None:
         if self._resets and (self._machine.directory is not None or not reset.has_own_kernel()):
@@ -191,7 +192,7 @@ class ReplicatedStorage:
 
     async def _check_change(self, present: Settings) -> None:
         """The servers have stored each copy with its pool. Storage that is lost may be left behind."""
-        if present.file and self._file.exists():
+        if present.file and paths.exists(self._file):
             async with locked(locks_in(self._machine.run) / GROUP_LOCK) as lock:
                 await pool_file.attach(self._file, lock)
         if (group := await _group_if_any(present.group)) is not None and group.own(COPY):
@@ -202,7 +203,7 @@ class ReplicatedStorage:
             )
 
     def prepare(self, topologies: Mapping[str, Mapping[str, str]]) -> bool:
-        grows = self._file.exists() and self._file.stat().st_size < self._size
+        grows = paths.exists(self._file) and self._file.stat().st_size < self._size
         present, pool = self._present(), _run(self._make_pool())
         wanted = Settings(
             address=self._address, group=self._group, pool=pool, file=str(self._file) if self._size else ""
