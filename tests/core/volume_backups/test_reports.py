@@ -11,6 +11,7 @@ from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import READ
 from volstore.core.lifecycle.commands import CreateVolumes, DeleteVolume
+from volstore.core.lifecycle.rows import DONE, FAILED
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.safety import has_recent_backup
 from volstore.core.volume_backups import catalogue
@@ -25,6 +26,7 @@ from volstore.core.volume_backups.commands import (
 )
 from volstore.core.volume_backups.rows import full
 from volstore.core.volumes.rows import Capability
+from volstore.protocol.backup_jobs import REPORT
 
 KEY = "default", "v"
 
@@ -197,3 +199,17 @@ def test_a_beginning_of_a_time_does_not_name_a_backup_in_full(fleet):
     name, (saved,) = fleet.save("monday"), fleet.listed()
     names = name, f"v/{saved.id[:8]}", name[:-2], f"v/{saved.id[:7]}"
     assert [catalogue.is_in_full(saved, one) for one in names] == [True, True, False, False]
+
+
+@pytest.mark.parametrize(
+    ("unknown", "is_read"),
+    [("[" * 900 + "]" * 900, True), ('"\\"' + "[" * 2000 + '"', True), ("[" * 1100 + "]" * 1100, False)],
+    ids=["deep", "text", "too deep"],
+)
+def test_a_logged_report_is_as_unreadable_as_it_was_on_python_3_11(fleet, unknown, is_read):
+    fleet.save("monday")
+    id = fleet.begun(BackUpVolume(*KEY))
+    told = fleet.call(fleet.operation(id))
+    report = f'{{"later": {unknown}, {told.result.context[REPORT][1:]}'
+    fleet.done(replace(told, result=replace(told.result, context={REPORT: report})))
+    assert fleet.operation(id).state == (DONE if is_read else FAILED), fleet.operation(id).error

@@ -5,7 +5,9 @@ A job's `parameters` name its repository as `folder`. Only the work of its node 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable
+from itertools import accumulate
 
 import msgspec
 
@@ -214,8 +216,8 @@ def declare[Result: (Catalogue, Report)](
 
     def take(state: State, job: VolumeOperation, answer: CallResult) -> None:
         try:
-            report = decode(answer.context.get(REPORT, ""))
-        except msgspec.DecodeError, RecursionError:  # Version 0.4.0 let reports of any depth into the log.
+            report = decode(_shallow(answer.context.get(REPORT, "")))
+        except msgspec.DecodeError:
             stop(state, job, f"the report of node {job.executor} can't be read", FAILED)
         else:
             succeeded(state, job, report)
@@ -229,3 +231,17 @@ def declare[Result: (Catalogue, Report)](
         doing=lambda job: doing,
         may_take_long=True,
     )
+
+
+_DEEPEST = 1000
+"""Version 0.4.0 let reports of any depth into the log, and Python 3.11 failed on those that are deeper than this."""
+_NO_BRACKETS = re.compile(r'"(?:[^"\\]++|\\.)*+"?|[^"\[\]{}]++')
+
+
+def _shallow(report: str) -> str:
+    """Raises msgspec.DecodeError if the JSON is too deep. Python's own limit depends on its version and on the size of
+    the stack, so servers could differ in which reports they read."""
+    depths = accumulate(1 if bracket in "[{" else -1 for bracket in _NO_BRACKETS.sub("", report))
+    if max(depths, default=0) > _DEEPEST:
+        raise msgspec.DecodeError("the report is nested too deeply")
+    return report
