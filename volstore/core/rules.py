@@ -106,3 +106,14 @@ def short(text: str) -> str:
 def quoted(text: str) -> str:
     """Return the text shortened and in double quotes, with control characters escaped."""
     return json.dumps(short(text), ensure_ascii=not text.isascii() and bool(_SURROGATE.search(text)))
+
+
+_OLD_LETTERS = re.compile(
+    "[^\u1c89\ua7cb\ua7cc\ua7ce\ua7d2\ua7d4\ua7da\ua7dc\U00010d50-\U00010d65\U00016ea0-\U00016eb8]+"
+)
+
+
+def lowered(text: str) -> str:
+    """Return `text.lower()` as Python 3.11 computes it. Unicode has gained capital letters since, and they stay as they
+    are, because a logged command must keep its effect."""
+    return text.lower() if text.isascii() else _OLD_LETTERS.sub(lambda old: old[0].lower(), text)

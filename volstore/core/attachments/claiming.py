@@ -19,7 +19,7 @@ from volstore.core.claims.rows import WRITE, Allocation
 from volstore.core.failover.rules import BEING_FENCED, mount_refusal
 from volstore.core.lifecycle.guards import root_refusal, use_refusal
 from volstore.core.replicas import access as copies
-from volstore.core.rules import Refusal, quoted
+from volstore.core.rules import Refusal, lowered, quoted
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.rows import SINGLE_NODE_MODES, MountOptions, Topology, Volume
@@ -197,9 +197,9 @@ def _check_row(
 def reaches(here: Topology | None, wanted: tuple[Topology, ...]) -> bool:
     """Whether a node with the topology `here` matches all segments of any of the `wanted` topologies. Keys ignore
     case."""
-    segments = {key.lower(): value for key, value in ((here.segments if here else None) or {}).items()}
+    segments = {lowered(key): value for key, value in ((here.segments if here else None) or {}).items()}
     return any(
-        all(segments.get(key.lower()) == value for key, value in (topology.segments or {}).items())
+        all(segments.get(lowered(key)) == value for key, value in (topology.segments or {}).items())
         for topology in wanted
     )
 

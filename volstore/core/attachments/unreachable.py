@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from volstore.common.text import printable, shortened
 from volstore.core.facts.values import advice
+from volstore.core.rules import lowered
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue
 from volstore.core.volumes.rows import Key, Topology, Volume
@@ -56,7 +57,7 @@ class _Places:
 
 def _segments(topology: Topology) -> tuple[tuple[str, str], ...]:
     """Return the topology's keys and values. The keys are in lower case, because CSI ignores their case."""
-    return tuple((key.lower(), value) for key, value in (topology.segments or {}).items())
+    return tuple((lowered(key), value) for key, value in (topology.segments or {}).items())
 
 
 def among(state: State, volumes: Iterable[Volume]) -> Iterator[UnreachableVolumes]:

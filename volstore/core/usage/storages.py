@@ -14,6 +14,7 @@ from volstore.core.lifecycle import guards
 from volstore.core.lifecycle.disks import lives
 from volstore.core.lifecycle.rows import VolumeSnapshot
 from volstore.core.nodes.rows import Fingerprint
+from volstore.core.rules import lowered
 from volstore.core.state import State
 from volstore.core.usage.storage_board import CURRENT_SECONDS, SPACE, Contents, Limit, Report, StorageBoard
 from volstore.core.volumes.rows import Topology, Volume
@@ -146,7 +147,7 @@ def bytes_of(some: Iterable[Taker]) -> int:
 
 
 def _place(topology: Topology | None) -> _Place:
-    return frozenset((key.lower(), value) for key, value in ((topology and topology.segments) or {}).items())
+    return frozenset((lowered(key), value) for key, value in ((topology and topology.segments) or {}).items())
 
 
 def _place_of(instance: Fingerprint | None) -> _Place:
