@@ -220,7 +220,7 @@ class Story:
             self.check()
         host.boot()
         if is_fenced:
-            self.lab.volstore("node", "fence", "--off", host.name)
+            until(lambda: not host.run(f"volstore node fence --off {host.name}").returncode, "the fence ends")
 
     def move(self):
         """A move may be refused, as while the standby's unit restarts."""

@@ -162,3 +162,17 @@ async def test_a_pulled_cable_and_a_lost_device_are_named(run):
     await run(["ip", "link", "delete", "eth0"])
     assert await addresses.without_link(both, run) == "the device eth0 for its address 10.0.0.50 is gone"
     await addresses.remove(both[0], run)
+
+
+async def test_a_list_that_a_change_has_interrupted_is_asked_for_again():
+    warning = "Dump was interrupted and may be inconsistent.\n"
+    whole = '[{"ifname": "eth0", "flags": ["LOWER_UP"]}]'
+    outputs = [f"{warning}[]", f"[]\n{warning}", whole, *[f"{warning}[]"] * 5]
+
+    async def run(command):
+        return outputs.pop(0)
+
+    wanted = [addresses.parse("10.0.0.50/24@eth0")]
+    assert await addresses.without_link(wanted, run) == ""
+    with pytest.raises(OSError, match=r"no whole list.*Dump was interrupted"):
+        await addresses.without_link(wanted, run)

@@ -19,10 +19,11 @@ from typing import Any, NamedTuple
 from volstore.common.programs import find_program
 
 Run = Callable[[Sequence[str]], Awaitable[str]]
-"""A function that runs a program and returns its output. It raises OSError if the program fails."""
+"""A function that runs a program and returns its output with its warnings. It raises OSError if the program fails."""
 
 _Interface = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 _FOR_EVER = 2**32 - 1
+_LISTINGS = 5
 _PACKAGES = {"ip": "iproute2", "ss": "iproute2", "arping": "iputils-arping", "ndptool": "libndp-tools"}
 _RTMGRP_LINK, _RTMGRP_IPV4_IFADDR, _RTMGRP_IPV6_IFADDR = 0x1, 0x10, 0x100
 
@@ -69,8 +70,21 @@ class _Device(NamedTuple):
     entries: list[dict[str, Any]]
 
 
+async def _listed(run: Run, *words: str) -> list[dict[str, Any]]:
+    """Return a whole list of `ip`. Raises OSError.
+
+    If the network changes during a listing, as when a container starts, `ip` warns that entries may be missing, but
+    exits with 0. So only an output without any warning counts.
+    """
+    for _ in range(_LISTINGS):
+        text = await run([program("ip"), "-json", *words, "show"])
+        with contextlib.suppress(json.JSONDecodeError):
+            return list(json.loads(text or "[]"))
+    raise OSError(f"`ip {' '.join(words)} show` gives no whole list, and its output begins with {text[:80]!r}")
+
+
 async def _devices(run: Run) -> dict[str, _Device]:
-    listed = json.loads(await run([program("ip"), "-json", "address", "show"]) or "[]")
+    listed = await _listed(run, "address")
     return {
         device["ifname"]: _Device(
             "LOWER_UP" in device["flags"] and "NO-CARRIER" not in device["flags"], device.get("addr_info", [])
@@ -135,7 +149,7 @@ async def _is_routed(address: Address, own: Sequence[_Interface], run: Run) -> b
     network, version = address.interface.network, address.interface.version
     own = [each for each in own if each.version == version and not (each.is_loopback or each.is_link_local)]
     sources, covering = {None, *(str(each.ip) for each in own)}, []
-    for route in json.loads(await run([program("ip"), "-json", f"-{version}", "route", "show"]) or "[]"):
+    for route in await _listed(run, f"-{version}", "route"):
         if route["dst"] != "default" and route.get("prefsrc") in sources:  # A service's address may have left a route.
             target = ipaddress.ip_network(route["dst"])
             if network[0] in target and network[-1] in target:

@@ -63,4 +63,4 @@ async def _run(command: Sequence[str]) -> str:
     ended = await children.run(list(command), os.environ, seconds=_SECONDS)
     if ended.code:
         raise OSError(f"{' '.join(command)} has failed: {ended.err.strip()}")
-    return ended.out
+    return ended.err + ended.out
