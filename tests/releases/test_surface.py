@@ -12,7 +12,6 @@ RECORDED = {one: json.loads((trees.RECORDS / one / "surface.json").read_text()) 
 
 for module in ("volstore.formats.filter", "volstore.server.config.config"):
     del RECORDED["8597ea1c"]["python"][module]  # The record has these modules, but the manual never showed them.
-del RECORDED[LAST_RELEASE]["python"]["cluster.ports"]["T"]  # Nor did the manual show this type variable.
 
 pytestmark = pytest.mark.xdist_group("surface")
 
