@@ -87,10 +87,10 @@ def test_a_flagged_or_damaged_pool_takes_no_writes_until_the_printed_commands_ha
         return " rw " in host.run("dmsetup status own-volstore--pool-tpool").stdout
 
     def printed(cause):
-        """For a plugin that can't start, health names `plugin status`."""
+        """For a plugin that can't start, health names `plugin status`. Just after a boot, that finds no plugin."""
 
         def fault():
-            status = cluster.sh("volstore plugin status --verbose lvm-own").split("\n")
+            status = cluster.run("volstore plugin status --verbose lvm-own").stdout.split("\n")
             return next((text for text in (*lvm.problems(cluster, "storage-fault"), *status) if cause in text), None)
 
         return re.search("`(volstore plugin repair-pool .*?)`", until(fault, cause))[1]
