@@ -47,7 +47,7 @@ class Guarded:
 
 @pytest.fixture(scope="module")
 def guarded(tmp_path_factory: pytest.TempPathFactory, browser: Browser) -> Iterator[Guarded]:
-    with agents(tmp_path_factory.mktemp("guarded"), 1, "--acl-enabled") as (node,):
+    with agents(tmp_path_factory.mktemp("guarded"), 1, "--acl-enabled", "--min-heartbeat-ttl", "24h") as (node,):
         node.start()
         run(lambda session: leader(session, [node], 120))
         found = Guarded(node.url, "")
