@@ -9,7 +9,7 @@ A segment file is a preamble (magic, format version, CRC32C of both) and records
   block.
 - `synced` is the offset up to which the segment was known to be synced before this record was written. A bad spot
   before the `synced` of any good record was once on the disk: it is damage. One after all of them is treated as an
-  incomplete write: nothing was acknowledged because of it.
+  incomplete write, because of which nothing was acknowledged, unless its bytes show that it was whole (`tears.py`).
 - `key id` other than 0 says that the record is sealed under that key (`sealing.py`): an entry's data is encrypted, and
   its seal is the nonce. Other records stay readable, and their seal is a nonce and an authentication tag.
 - In a segment of format 2, every record is sealed. In format 1, no record is, except entries that older builds sealed.
@@ -23,6 +23,8 @@ from typing import NamedTuple
 
 from google_crc32c import extend, value
 from msgspec import Struct
+
+from cluster.storage import tears
 
 FORMAT_VERSION = 1
 SEALED_VERSION = 2
@@ -200,7 +202,7 @@ def decode_vote(data: bytes) -> str | None:
 class Bad(Struct, frozen=True):
     """The first place in a segment without a valid record.
 
-    `damage` means that the place was synced once, so this isn't a torn write. `blank` means that only zeros follow, as
+    `damage` means that this can't be a torn write. `blank` means that only zeros follow, as
     in a file that was lengthened in advance.
     """
 
@@ -244,6 +246,8 @@ def scan(data: bytes, number: int) -> Scan:
         problem += "; it lies in what was synced before the file got its name"
     elif damage:
         problem += f"; records after it say that everything before byte {after} had been synced"
+    elif damage := _was_whole(data, offset, seed):
+        problem += "; that record was written whole, so it may have been acknowledged"
     return Scan(records, offset, min(synced, offset), Bad(offset, problem, damage, not data[offset:].strip(b"\0")))
 
 
@@ -269,6 +273,28 @@ def _read(data: bytes, offset: int, size: int, seed: int) -> Record | str:
         size = _seal_bytes(kind, key_id)
         seal, content = content[:size], content[size:]
     return Record(kind, index, term, content, key_id, seal, synced, offset, end)
+
+
+def _was_whole(data: bytes, offset: int, seed: int) -> bool:
+    """Whether the bad record at `offset` is certainly no torn write, and cutting it off could lose something."""
+    start = offset + HEAD_BYTES
+    if start > len(data) or not any(data[offset:start]):
+        return False
+    mark, checksum = _prefix.unpack_from(data, offset)
+    length, kind, *others = _body.unpack_from(data, offset + _prefix.size)
+    if kind == Kind.MARK and length in (0, NONCE_BYTES + TAG_BYTES) and not data[start + length :].strip(b"\0"):
+        return False  # A last MARK promises nothing to anybody.
+
+    def difference(length: int) -> int:
+        body = _body.pack(length, kind, *others)
+        return int(checksum ^ extend(extend(seed ^ offset, body), data[start : start + length]))
+
+    # The checksum can't point to a wrong byte in the mark or in the length, so try each length that is one byte off.
+    for tried in sorted({length ^ (change << shift) for shift in (0, 8, 16, 24) for change in range(256)}):
+        if start + tried <= len(data) and not difference(tried):
+            return tears.is_damaged(data, offset, start + tried, 0)
+    end = start + length
+    return mark == _MARK and end <= len(data) and tears.is_damaged(data, offset, end, difference(length))
 
 
 def _synced_after(data: bytes, bad: int, size: int, seed: int) -> int:
