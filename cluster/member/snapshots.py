@@ -57,8 +57,8 @@ class Sending:
     async def run(self) -> int:
         """Send the newest snapshot. Returns its log index once the member has installed it.
 
-        Raises TimeoutError if the member doesn't answer, ConnectionError after `give_up`, and OSError or JournalError
-        if the file can't be read."""
+        Raises TimeoutError if the member doesn't answer, ConnectionError after `give_up`, SnapshotDamaged if the file
+        is damaged on this disk, and OSError or JournalError if it can't be read or the member doesn't keep it."""
         meta = self._store.latest()
         assert meta is not None, "a log that starts after its beginning has a snapshot"
         self._meta = meta
@@ -66,7 +66,12 @@ class Sending:
         held, installed = await self._exchange(meta, 0, b"")
         while not installed:
             data = await self._store.read_at(meta, held, PIECE_BYTES)
+            is_last = held + len(data) == meta.size
             held, installed = await self._exchange(meta, held, data)
+            if is_last and not held:
+                # The member has thrown the whole file away. Only this side can tell which of the two disks is at fault.
+                await self._store.verify(meta)
+                raise OSError(f"the file is sound on the leader's disk, but {self._peer} couldn't store it unharmed")
             self.progress = held / meta.size
         return meta.index
 
@@ -183,8 +188,11 @@ class Receiving:
         self._host.limited.warning(self._host.loop.time(), "snapshot", "snapshot_refused", reason=str(error))
 
     def _found_damaged(self, peer: str, term: int, index: int, error: SnapshotDamaged) -> None:
-        """Discard the file and ask for all of it again (see INTERNALS.md, hole "damaged snapshot")."""
-        self._refused(error)
+        """Discard the file and ask for all of it again (see INTERNALS.md, hole "damaged snapshot").
+
+        This is no `fault` of this member, because the leader's file may be the damaged one. The leader finds that out.
+        """
+        self._host.limited.warning(self._host.loop.time(), "snapshot", "snapshot_refused", reason=str(error))
         self._host.send(peer, ["snapack", term, index, 0, False])
 
 
@@ -222,6 +230,8 @@ class Snapshotting:
         self._writing: asyncio.Task[int] | None = None
         self._sending: dict[str, tuple[Sending, asyncio.Task[None]]] = {}
         self._kept_for_others = False
+        self._damaged: SnapshotMeta | None = None
+        """The newest snapshot, if a transfer has found it damaged and no other has replaced it yet."""
         self._retries: dict[str, Backoff] = {}
         self._not_before: dict[str, float] = {}
         self._patience: dict[str, float] = {}
@@ -324,6 +334,7 @@ class Snapshotting:
         meta = SnapshotMeta(index, term, state.digest(), configuration.encode(), configuration.encode_removed())
         bytes_now = self._applier.bytes
         await self._store.write(meta, captured.chunks())
+        damaged, self._damaged = self._damaged, None
         self.fault = ""
         self.snapshot_index = self._counted_from = index
         self._bytes_then = bytes_now
@@ -331,6 +342,8 @@ class Snapshotting:
         self._drop_log()
         host.engine.configurations.forget_before(index)
         host.log.info("snapshot_written", index=index, log_entries=self._journal.last_index - self._journal.base_index)
+        if damaged is not None:
+            await self._store.remove_damaged(damaged)
         return index
 
     def _newest_size(self) -> int:
@@ -394,14 +407,26 @@ class Snapshotting:
             self._retries.pop(peer, None)
             self.unsent.pop(peer, None)
             host.step(lambda: host.engine.snapshot_installed(host.loop.time(), peer, index))
+        except SnapshotDamaged as error:
+            self._replace(sending, error)
+            self._put_off(peer, sending, OSError(f"the file is damaged on the disk of {host.options.name}: {error}"))
         except (OSError, JournalError) as error:
-            # The member doesn't answer, or the file can't be read, perhaps for lack of descriptors, a bad sector or a
-            # lost key. The leader goes on, and tries again: it resumes the transfer or sends a newer snapshot.
+            # The member doesn't answer, or the file can't be read, perhaps for lack of descriptors. The leader goes on,
+            # and tries again: it resumes the transfer or sends a newer snapshot.
             self._put_off(peer, sending, error)
         except Exception as error:
             host.fail(error)
         finally:
             del self._sending[peer]
+
+    def _replace(self, sending: Sending, error: SnapshotDamaged) -> None:
+        """Make a new snapshot due in place of the damaged one, from which this member couldn't start either."""
+        newest = self._store.latest()
+        if newest is None or newest.index != sending.index or newest == self._damaged:
+            return
+        self._host.log.error("snapshot_damaged", reason=str(error))
+        self.fault = f"the disk has damaged the file: {error}"
+        self._damaged, self._tried_at = newest, -math.inf
 
     def _put_off(self, peer: str, sending: Sending, error: OSError | JournalError) -> None:
         host = self._host

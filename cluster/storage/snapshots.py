@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 from collections.abc import Generator, Iterable, Iterator
 from dataclasses import replace
 from functools import partial
@@ -16,6 +17,7 @@ from functools import partial
 from msgspec import Struct
 
 from cluster.ports import Disk
+from cluster.storage.records import JournalError
 from cluster.storage.snapshot_format import Encoder, SnapshotDamaged, SnapshotMeta, decode_chunks, decode_header
 
 __all__ = ["Found", "Incoming", "SnapshotDamaged", "SnapshotMeta", "SnapshotStore"]
@@ -23,6 +25,8 @@ __all__ = ["Found", "Incoming", "SnapshotDamaged", "SnapshotMeta", "SnapshotStor
 FOLDER = "snapshots"
 _STEP_BYTES = 512 << 10
 _READ_GRACE_SECONDS = 60.0
+_BAD_BYTES = (errno.EIO, errno.EBADMSG)
+"""The errors of a bad sector, of a broken seal, and of a file system's own checksums."""
 
 
 def snapshot_file(meta: SnapshotMeta, suffix: str = "snap") -> str:
@@ -108,8 +112,11 @@ class SnapshotStore:
             file.close()
 
     async def read_at(self, meta: SnapshotMeta, offset: int, size: int) -> bytes:
-        """A piece of the file, for sending; b"" at its end. Raises FileNotFoundError if newer snapshots replaced it. A
-        snapshot stays for a minute after the last read, so that a transfer can end.
+        """A piece of the file, for sending; b"" at its end. A snapshot stays for a minute after the last read, so that
+        a transfer can end.
+
+        Raises FileNotFoundError if newer snapshots replaced it, and SnapshotDamaged if the file has another size, or if
+        the disk or the seal refuses its bytes.
         """
         path = snapshot_file(meta)
         self._last_read[path] = asyncio.get_running_loop().time()
@@ -117,11 +124,31 @@ class SnapshotStore:
         def read() -> bytes:
             file = self._disk.open(path)
             try:
-                return file.read(offset, size)
+                piece = file.read(offset, size)
+                if file.size() != meta.size:
+                    raise SnapshotDamaged(path, file.size(), f"the file should have {meta.size} bytes")
+                return piece
             finally:
                 file.close()
 
-        return await self._disk.run(read)
+        try:
+            return await self._disk.run(read)
+        except OSError as error:
+            if error.errno not in _BAD_BYTES:
+                raise
+            raise SnapshotDamaged(path, offset, f"it can't be read: {error}") from error
+        except JournalError as error:
+            raise SnapshotDamaged(path, 0, f"it can't be read: {error}") from error
+
+    async def verify(self, meta: SnapshotMeta) -> None:
+        """Read the whole file again. Raises SnapshotDamaged."""
+        await self._in_steps(self._verified(snapshot_file(meta), meta))
+
+    async def remove_damaged(self, meta: SnapshotMeta) -> None:
+        """Remove a damaged snapshot if a newer one has replaced it, even if it was read lately. Raises OSError."""
+        async with self._one_at_a_time:
+            if meta in self._intact[1:]:
+                await self._remove(meta)
 
     async def begin(self, meta: SnapshotMeta) -> Incoming:
         """Start to receive the snapshot `meta`, or resume if that snapshot is being received. `meta.size` is the
@@ -174,11 +201,13 @@ class SnapshotStore:
         now = asyncio.get_running_loop().time()
         self._last_read = {path: time for path, time in self._last_read.items() if now - time < _READ_GRACE_SECONDS}
         for meta in self._intact[keep:]:
-            path = snapshot_file(meta)
-            if path not in self._last_read:
-                with contextlib.suppress(FileNotFoundError):  # Somebody has removed it to make room.
-                    await self._disk.run(partial(self._disk.remove, path))
-                self._intact.remove(meta)
+            if snapshot_file(meta) not in self._last_read:
+                await self._remove(meta)
+
+    async def _remove(self, meta: SnapshotMeta) -> None:
+        with contextlib.suppress(FileNotFoundError):  # Somebody has removed it to make room.
+            await self._disk.run(partial(self._disk.remove, snapshot_file(meta)))
+        self._intact.remove(meta)
 
     async def _discard(self, path: str) -> None:
         # The next `load` removes it if this fails. The caller raises the original error.
