@@ -36,6 +36,7 @@ from volstore.server.config.tls import Tls, key_digest
 from volstore.server.leader.autopilot import follow_moves, remove_the_dead
 from volstore.server.leader.quorum import ANSWERS_WITHIN, machine_of
 from volstore.server.leader.scheduled_backups import ScheduledBackups
+from volstore.server.leader.slow_disk import leave_when_slow
 from volstore.server.notify.notifier import Notifier
 from volstore.server.retention import Retention
 
@@ -451,8 +452,9 @@ class LogAdmin:
             self._tasks.start(asking)
 
     def begin_autopilot(self) -> None:
-        """Start the tasks that remove dead members and follow moved members, if the settings ask for them. They act
-        only while this server leads."""
+        """Start the tasks that remove dead members and follow moved members, if the settings ask for them, and the
+        task that hands over because of a slow disk. They act only while this server leads."""
+        self._tasks.start(leave_when_slow(self._log.status, self.transfer_leadership))
         if self._config.remove_dead_after:
             self._tasks.start(remove_the_dead(self._members, self.remove_peer, self._config.remove_dead_after))
         if self._config.follow_moves:

@@ -1,0 +1,79 @@
+"""Lets a leader hand over if its disk is much slower than the other servers' disks, since writes wait for its disk.
+
+The leader compares its own syncs with the time that the others need to confirm the same entries. That time includes
+their syncs and the network, so no server has to report anything, and no figure is out of date.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+import structlog
+
+from cluster.api import Role, Status
+from volstore.api.operator.health import SLOW_SYNC, SLOW_SYNCS
+from volstore.common.quorum import majority
+from volstore.core.store.errors import ApiError
+from volstore.http.server.registry import LeadershipMoved
+
+TIMES_QUICKER = 3
+"""Another server counts as quick if it confirms an entry so many times sooner than the leader's sync takes."""
+AGAIN_AFTER = 600.0
+"""A server hands over at most once in so many seconds, because disks may be slow by turns."""
+_LOOK_EVERY, _MEASURE_EVERY = 0.25, 0.01
+_DEADLINE = 10.0
+
+_log = structlog.get_logger("volstore.agent")
+
+
+async def leave_when_slow(status: Callable[[], Status], transfer: Callable[[str, float], Awaitable[str]]) -> None:
+    """Hand over whenever that makes writes quicker, until cancelled. `transfer` takes the successor's name, and a
+    deadline on the event loop's clock."""
+    while True:
+        await asyncio.sleep(_LOOK_EVERY)
+        if (successor := await _successor(status)) is None:
+            continue
+        seconds = round(status().last_sync_seconds, 3)
+        try:
+            successor = await transfer(successor, asyncio.get_running_loop().time() + _DEADLINE)
+        except (ApiError, LeadershipMoved) as error:
+            _log.warning("slow_leader_stays", reason=str(error) or "another server leads")
+            # Writes wait during each try, so a successor that can't take over mustn't be asked all the time.
+            await asyncio.sleep(AGAIN_AFTER / 10)
+        else:
+            _log.warning("slow_leader_left", successor=successor, sync_seconds=seconds)
+            await asyncio.sleep(AGAIN_AFTER)
+
+
+async def _successor(status: Callable[[], Status]) -> str | None:
+    """Return a server that was quick during SLOW_SYNCS slow syncs in a row, if a majority of the voters was. With fewer
+    quick disks, every write would wait for a slow disk under any leader."""
+    voters = [seen.member.name for seen in status().members if seen.member.voter]
+    slowest = dict.fromkeys(voters, 0.0)
+    for _ in range(SLOW_SYNCS):
+        quick = await _quick_members(status)
+        slowest = {name: max(seconds, quick[name]) for name, seconds in slowest.items() if name in quick}
+        if len(slowest) < majority(len(voters)):
+            return None
+    return min(slowest, key=slowest.__getitem__)
+
+
+async def _quick_members(status: Callable[[], Status]) -> dict[str, float]:
+    """Follow the log's next entry until this leader has synced it. Returns the members that were quick, each with the
+    seconds that it needed at most. Returns none if this server doesn't lead, or if its disk isn't slow."""
+    clock = asyncio.get_running_loop().time
+    now, began = status(), clock()
+    index = now.last_index + 1
+    took: dict[str, float] = {}
+    while now.role is Role.LEADER and now.last_sync_seconds > SLOW_SYNC:
+        if now.durable_index >= index:
+            return {name: seconds for name, seconds in took.items() if TIMES_QUICKER * seconds <= now.last_sync_seconds}
+        if now.last_index < index:
+            began = clock()
+        await asyncio.sleep(_MEASURE_EVERY)
+        now = status()
+        for seen in now.members:
+            if seen.member.name != now.name and (seen.match_index or 0) >= index:
+                took.setdefault(seen.member.name, clock() - began)
+    return {}
