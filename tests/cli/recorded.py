@@ -11,6 +11,8 @@ from typing import Any
 
 from aiohttp import web
 
+from volstore.protocol.probes import READY
+
 RECORDINGS = Path(__file__).parent.parent / "reference"
 
 
@@ -51,6 +53,8 @@ class RecordedServer:
     async def handle(self, request: web.BaseRequest) -> web.Response:
         if request.path == "/v1/volumes" and request.query.get("type") == "host" and not self.knows_host_volumes:
             return web.json_response([])
+        if request.path == READY and ("GET", READY) not in self.answers:
+            return web.Response()  # A client asks this whenever an answer is slow.
         raw = await request.read()
         body = json.loads(raw) if raw else None
         self.asked.append(Asked(request.method, request.path_qs, body, dict(request.headers)))

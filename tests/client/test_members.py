@@ -14,6 +14,7 @@ from volstore.client import BadAddress, Client, Connection, HttpError, SyncClien
 from volstore.client.errors import broken, refused
 from volstore.client.exchange import Answer, Request
 from volstore.client.over_aiohttp import OverAiohttp
+from volstore.protocol.probes import READY
 
 
 @pytest.fixture
@@ -51,7 +52,12 @@ async def test_a_write_whose_answer_is_lost_is_repeated_but_not_done_again(api: 
     assert transport.lost == 3
 
 
-class Listens(OverAiohttp):
+class WithoutNames(OverAiohttp):
+    async def addresses_of(self, host):
+        return []
+
+
+class Listens(WithoutNames):
     """Only `at` takes connections, and `api` answers there."""
 
     def __init__(self, api: Api, at: str) -> None:
@@ -60,7 +66,8 @@ class Listens(OverAiohttp):
         self.tried: list[str] = []
 
     async def send(self, server: str, request: Request) -> Answer:
-        self.tried.append(server)
+        if request.target != READY:
+            self.tried.append(server)
         if server != self._at:
             raise refused(server, ConnectionRefusedError(), sent=False)
         return await super().send(self._url, request)
@@ -168,7 +175,7 @@ A, B, C = (f"http://{name}:4646" for name in "abc")
 
 
 @dataclass
-class Scripted:
+class Scripted(WithoutNames):
     """A cluster with scripted answers: a status, or None for a lost answer. Pauses take no time."""
 
     statuses: list[int | None]
@@ -185,6 +192,8 @@ class Scripted:
         headers = {"Server": self.product, "Retry-After": self.retry_after}
         if request.target == "/v1/agent/members":
             return Answer(server, 403, headers, b"")
+        if request.target == READY:
+            return Answer(server, 200, headers, b"")
         self.asked.append(server)
         self.keys.add(request.headers.get("Idempotency-Key", ""))
         status = self.statuses.pop(0)
@@ -273,7 +282,7 @@ async def test_a_member_with_a_bad_certificate_is_passed_over() -> None:
 async def test_a_write_was_not_sent_if_no_member_told_the_others() -> None:
     class Broken(Scripted):
         async def send(self, server: str, request: Request) -> Answer:
-            assert request.seconds == 2.0
+            assert request.seconds == 2.0 or request.target == READY
             raise broken(server, request)
 
     with pytest.raises(Unreachable) as caught:
@@ -304,9 +313,9 @@ def test_the_blocking_client_rides_through_an_election_by_default(monkeypatch):
     statuses = [503, 503, 503, 200]
 
     async def send(self, server, request):
-        return Answer(server, 403 if "members" in request.target else statuses.pop(0), {"Server": "volstore"}, b"")
+        return Answer(server, 403 if request.method == "GET" else statuses.pop(0), {"Server": "volstore"}, b"")
 
     monkeypatch.setattr("volstore.client.over_http_client.OverHttpClient.send", send)
     monkeypatch.setattr("volstore.client.members.pause_after", lambda rounds: 0.001 * rounds)
-    SyncClient(Connection("a")).deregister("v")
+    SyncClient(Connection("127.0.0.1")).deregister("v")
     assert statuses == []

@@ -9,6 +9,7 @@ from volstore.client import Client, Connection, Unreachable
 from volstore.client.connection import DEFAULT_ADDRESS, for_getting_a_token, servers_of
 from volstore.client.exchange import Answer
 from volstore.client.members import MEMBERS
+from volstore.client.over_aiohttp import OverAiohttp
 
 
 @pytest.mark.parametrize(
@@ -41,11 +42,15 @@ def test_a_login_protects_the_token_that_it_will_get():
     assert for_getting_a_token(Connection("s1", "old")) == Connection("https://s1:4646")
 
 
-class TellsOfAnother:
+class TellsOfAnother(OverAiohttp):
     """A transport to servers that name the member 10.0.0.2, and answer nothing else."""
 
     def __init__(self):
+        super().__init__(None)
         self.asked = set()
+
+    async def addresses_of(self, host):
+        return []
 
     async def send(self, server, request):
         self.asked.add(server)

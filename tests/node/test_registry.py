@@ -21,33 +21,35 @@ from volstore.node.registry import Registry
 from volstore.node.work import PollAgain, RegistryUnavailable
 from volstore.protocol.reports import Outcome
 
+A, B = "http://127.0.0.1:1", "http://127.0.0.2:1"
+
 
 def of_two_members() -> Registry:
-    return Registry(("http://a:1", "http://b:1"), Identity(id="n", secret="s"), tls=None, token_file=None)
+    return Registry((A, B), Identity(id="n", secret="s"), tls=None, token_file=None)
 
 
 @pytest.mark.parametrize("status", [0, 429, 503])
 async def test_requests_that_fail_together_skip_no_member(monkeypatch: pytest.MonkeyPatch, status: int) -> None:
     async def send(self: OverAiohttp, server: str, request: Request) -> Answer:
         await asyncio.sleep(0)
-        if server == "http://a:1" and not status:
+        if server == A and not status:
             raise Unreachable("it may have arrived")
-        return Answer(server, status if server == "http://a:1" else 200, {}, b"")
+        return Answer(server, status if server == A else 200, {}, b"")
 
     monkeypatch.setattr(OverAiohttp, "send", send)
     async with of_two_members() as registry:
         answers = await asyncio.gather(registry.ask("PUT", "/"), registry.ask("PUT", "/"))
-    assert [one.server for one in answers] == ["http://b:1"] * 2
+    assert [one.server for one in answers] == [B] * 2
 
 
 async def test_a_poll_leaves_a_member_that_has_fallen_silent(monkeypatch: pytest.MonkeyPatch) -> None:
     polled = asyncio.Event()
 
     async def send(self: OverAiohttp, server: str, request: Request) -> Answer:
-        if server == "http://a:1" and "/work" in request.target:
+        if server == A and "/work" in request.target:
             polled.set()
             await asyncio.Event().wait()
-        if server == "http://a:1" and polled.is_set():
+        if server == A and polled.is_set():
             raise Unreachable("no answer")
         return Answer(server, 200, {}, b'{"Index": 2, "Members": []}')
 
@@ -57,7 +59,7 @@ async def test_a_poll_leaves_a_member_that_has_fallen_silent(monkeypatch: pytest
         poll = asyncio.create_task(registry.poll(1))
         await polled.wait()
         await registry.heartbeat()
-        with pytest.raises(RegistryUnavailable, match="http://b:1 answers now"):
+        with pytest.raises(RegistryUnavailable, match=f"{B} answers now"):
             await poll
         assert (await registry.poll(1)).index == 2
 
@@ -77,7 +79,7 @@ async def test_a_host_that_was_away_polls_again_to_learn_of_a_fence(monkeypatch,
 
     monkeypatch.setattr(OverAiohttp, "send", send)
     identity = Identity(id="n", secret="s")
-    async with Registry(("http://a:1",), identity, tls=None, token_file=None) as registry, asyncio.timeout(10):
+    async with Registry((A,), identity, tls=None, token_file=None) as registry, asyncio.timeout(10):
         await registry.register({})
         await registry.heartbeat()
         poll = asyncio.create_task(registry.poll(1))
@@ -129,7 +131,9 @@ async def test_an_unknown_name_is_told(monkeypatch):
         raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
 
     monkeypatch.setattr(socket, "getaddrinfo", unknown)
-    async with of_two_members() as registry:
+    async with Registry(
+        ("http://a:1", "http://b:1"), Identity(id="n", secret="s"), tls=None, token_file=None
+    ) as registry:
         with pytest.raises(RegistryUnavailable, match=r"(?i)can't reach .*name or service not known"):
             await registry.ask("GET", "/")
 
@@ -142,21 +146,20 @@ async def test_the_token_file_is_read_as_saved_and_never_stops_the_agent(content
         assert registry._token() == token
 
 
-async def test_a_host_with_copies_takes_its_waiting_requests_from_a_silent_member(monkeypatch):
-    waits = asyncio.Event()
+async def test_waiting_requests_leave_a_silent_member_and_only_reports_lack_a_key(monkeypatch):
+    keys = {}
 
     async def send(self, server, request):
-        if server == "http://b:1":
-            return Answer(server, 200, {}, b'{"HeartbeatTTL": 15000000000}')
-        if "heartbeat" not in request.target:
-            waits.set()
+        keys.setdefault(request.target, []).append(request.headers.get("Idempotency-Key"))
+        if server == A:
             await asyncio.Event().wait()
-        raise Unreachable("no answer")
+        return Answer(server, 200, {}, b'{"HeartbeatTTL": 15000000000}')
 
     monkeypatch.setattr(OverAiohttp, "send", send)
-    async with of_two_members() as registry, asyncio.timeout(10):
+    async with of_two_members() as registry, asyncio.timeout(30):
         registry.has_copies = True
-        asking = asyncio.create_task(registry.ask("PUT", "/"))
-        await waits.wait()
-        assert await registry.heartbeat() == 2
-        assert (await asking).server == "http://b:1"
+        claimed, ttl = await asyncio.gather(registry.ask("PUT", "/v1/volume/csi/v/claim"), registry.heartbeat())
+    assert (claimed.server, ttl) == (B, 2)
+    first, second = keys["/v1/volume/csi/v/claim"]
+    assert first == second is not None
+    assert keys["/v1/node/n/heartbeat"] == [None, None]

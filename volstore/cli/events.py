@@ -17,7 +17,7 @@ _HELP = f"""Follow the changes in the registry, until you interrupt it.
 
 Topics: {", ".join(TOPICS)}. A key is an ID or a name; of volumes also a plugin's ID.
 
-When its server is lost or has no leader, it goes on at another member, and misses nothing.
+When its server is lost, falls silent or has no leader, it goes on at another member, and misses nothing.
 """
 
 
@@ -34,9 +34,7 @@ When its server is lost or has no leader, it goes on at another member, and miss
 @click.option("--json", "as_json", is_flag=True, help="Print the API's lines of JSON.")
 @connected
 def events(client: SyncClient, topics: tuple[str, ...], index: int | None, as_json: bool) -> None:
-    from volstore.client.event_stream import Follower
-
-    for line in Follower(client, topics, index, lambda why: complain(f"# {why}")).lines():
+    for line in client.events(*topics, index=index, lost=lambda why: complain(f"# {why}")):
         if as_json:
             echo(json_text(line, separators=(",", ":")))
         elif unknown := line.get("Missed", {}).get("UnknownIndex"):

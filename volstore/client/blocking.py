@@ -33,12 +33,13 @@ class SyncClient:
         patience: float = PATIENCE,
         *,
         warn: Callable[[str], None] | None = None,
+        stale: bool = False,
     ) -> None:
         """The arguments are as for `Client`."""
         self.connection = from_environment() if connection is None else connection
         self._timeout, self._warn = timeout, warn
         self._transport = OverHttpClient(self.connection)
-        self._client = Client(self.connection, timeout, patience, transport=self._transport, warn=warn)
+        self._client = Client(self.connection, timeout, patience, transport=self._transport, warn=warn, stale=stale)
 
     def __enter__(self) -> Self:
         return self
@@ -51,17 +52,22 @@ class SyncClient:
         """Whether the last answer came from volstore, and not from Nomad."""
         return self._client.of_volstore
 
-    def read[Kind: Row](self, kind: type[Kind], id: str, *, namespace: str = "") -> Kind:
-        return result_of(self._client.read(kind, id, namespace=namespace))
+    def read[Kind: Row](self, kind: type[Kind], id: str, *, namespace: str = "", stale: bool = False) -> Kind:
+        return result_of(self._client.read(kind, id, namespace=namespace, stale=stale))
 
-    def find[Kind: Row](self, kind: type[Kind], **filters: str) -> list[Kind]:
-        return result_of(self._client.find(kind, **filters))
+    def find[Kind: Row](self, kind: type[Kind], *, stale: bool | str = False, **filters: str) -> list[Kind]:
+        return result_of(self._client.find(kind, stale=stale, **filters))
 
     def watch[Kind: Row](self, kind: type[Kind], id: str, *, namespace: str = "") -> Iterator[Kind | None]:
         return _each(self._client.watch(kind, id, namespace=namespace))
 
     def watch_all[Kind: Row](self, kind: type[Kind], **filters: str) -> Iterator[list[Kind]]:
         return _each(self._client.watch_all(kind, **filters))
+
+    def events(
+        self, *topics: str, index: int | None = None, namespace: str = "", lost: Callable[[str], None] | None = None
+    ) -> Iterator[dict[str, Any]]:
+        return _each(self._client.events(*topics, index=index, namespace=namespace, lost=lost))
 
     def register(
         self,
@@ -257,13 +263,16 @@ class SyncClient:
 
     @contextmanager
     def opened(self, asked: Request) -> Iterator[HTTPResponse]:
-        """Send a request to the first server that can be reached, and yield the answer with its body unread. The
-        request is sent as it is, and only once."""
+        """Send a request to the first server that is ready, or else can be reached, and yield the answer with its body
+        unread. The request is sent as it is, and only once."""
+        chosen = result_of(self._client._members.probed())
         servers = [server for ports in ports_of(self.connection) for server in ports]
+        servers.sort(key=lambda server: server != chosen.url)
         with ExitStack() as stack:
             for server in servers:
+                address = chosen.address if server == chosen.url else ""
                 try:
-                    response = stack.enter_context(self._transport.endless(server, asked))
+                    response = stack.enter_context(self._transport.endless(server, asked._replace(address=address)))
                     break
                 except Unreachable as error:
                     if error.sent or server == servers[-1]:

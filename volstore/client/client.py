@@ -10,6 +10,7 @@ from urllib.parse import quote
 
 from volstore.client.connection import Connection, from_environment, servers_of, tls_context
 from volstore.client.errors import BadAnswer, ClientError, HttpError, OperationFailed, Unreachable
+from volstore.client.event_stream import Follower
 from volstore.client.exchange import (
     CREATE_ONLY,
     WARNING,
@@ -64,18 +65,21 @@ class Client:
         *,
         transport: Transport | None = None,
         warn: Callable[[str], None] | None = None,
+        stale: bool = False,
     ) -> None:
         """Make a client. Without a `connection`, the environment's is used. Raises BadAddress.
 
-        A member that is silent for `timeout` seconds is given up. A request that fails is repeated, at all members of
-        the cluster, for `patience` seconds after its first failure. With a patience of 0 it is tried once at each
-        address of the connection.
+        A request leaves a silent member within a second if another member answers. Otherwise it waits for `timeout`
+        seconds. A request that fails is repeated, at all members of the cluster, for `patience` seconds after its first
+        failure. With a patience of 0 it is tried once at each address of the connection.
+
+        With `stale`, all reads are as `read` with `stale`.
 
         The default `transport` uses aiohttp, and belongs to the event loop of the first request. `warn` is called with
         the server's warning about parts of a request that it has ignored, unless the answer has that in its `Warnings`.
         """
         self.connection = from_environment() if connection is None else connection
-        self._timeout, self._warn = timeout, warn
+        self._timeout, self._warn, self._stale = timeout, warn, stale
         if transport is None:
             # The import is here because the command line doesn't need aiohttp.
             from volstore.client.over_aiohttp import OverAiohttp
@@ -95,22 +99,26 @@ class Client:
 
     async def close(self) -> None:
         """Close all connections. The client can't be used afterwards."""
-        await self._transport.close()
+        await self._members.close()
 
     @property
     def of_volstore(self) -> bool:
         """Whether the last answer came from volstore, and not from Nomad."""
         return self._members.of_volstore
 
-    async def read[Kind: Row](self, kind: type[Kind], id: str, *, namespace: str = "") -> Kind:
-        """Read one row, as in `read(Volume, "db1")`. Raises HttpError 404 if there is none."""
-        return kind.read(await self.request("GET", kind.PATH + segment(id), _within(namespace)))
+    async def read[Kind: Row](self, kind: type[Kind], id: str, *, namespace: str = "", stale: bool = False) -> Kind:
+        """Read one row, as in `read(Volume, "db1")`. Raises HttpError 404 if there is none.
 
-    async def find[Kind: Row](self, kind: type[Kind], **filters: str) -> list[Kind]:
+        With `stale`, a server answers from its own state. That works without a majority, but the row may be outdated.
+        """
+        return kind.read(await self.request("GET", kind.PATH + segment(id), {**_within(namespace), **_aged(stale)}))
+
+    async def find[Kind: Row](self, kind: type[Kind], *, stale: bool | str = False, **filters: str) -> list[Kind]:
         """Return all rows that the API's parameters select, as in `find(Volume, plugin_id="ebs", prefix="db")`.
 
-        With `per_page`, the rows are fetched page by page.
+        With `per_page`, the rows are fetched page by page. `stale` is as in `read`.
         """
+        filters |= _aged(stale)
         rows: list[Kind] = []
         while True:
             answer = await self.ask("GET", kind.LIST, kind.LISTED | filters)
@@ -143,6 +151,22 @@ class Client:
             if rows != last:
                 last = rows
                 yield list(rows.values())
+
+    def events(
+        self, *topics: str, index: int | None = None, namespace: str = "", lost: Callable[[str], None] | None = None
+    ) -> AsyncGenerator[dict[str, Any]]:
+        """Yield each line of the event stream once and in order, as the API has it: `{"Index": 7, "Events": […]}`.
+
+        A topic is TOPIC or TOPIC:KEY, and no topic means all. `index` is the first index that is wanted; 0 means the
+        oldest that the server has, and None means only what happens after the first line was asked for. A line with
+        "Missed" instead of "Events" says that no member has some events any more.
+
+        Once the stream has begun, it waits for a member however long all are away, and only a refusal ends it. `lost`
+        is called with the reason whenever a member is lost.
+        """
+        parameters = [*(("topic", topic) for topic in topics), *(_within(namespace) | _aged(self._stale)).items()]
+        follower = Follower(self._members, self._transport, self.connection, parameters, lost or (lambda why: None))
+        return follower.lines(index)
 
     async def register(
         self,
@@ -499,6 +523,8 @@ class Client:
     ) -> Answer:
         """Send a request as `request` does, but return the undecoded answer with its headers. A `body` of bytes is sent
         as it is. `headers` are added to the request."""
+        if self._stale and method == "GET":
+            parameters = {**_aged(True), **parameters}
         asked = request_of(self.connection, method, path, parameters.items(), body, self._timeout)
         if headers:
             asked = asked._replace(headers={**asked.headers, **headers})
@@ -509,6 +535,8 @@ class Client:
             and b'"Warnings":' not in answer.body
         ):
             self._warn(ignored)
+        if self._warn is not None and self._stale and answer.headers.get("X-Nomad-KnownLeader", "") == "false":
+            self._warn(f"{answer.server} has no leader, so its answer may be out of date")
         return answer
 
     def get(self, path: str, **parameters: str) -> Any:
@@ -527,7 +555,8 @@ class Client:
 
     @cached_property
     def _blocking(self) -> Client:
-        return Client(self.connection, self._timeout, 0, transport=OverHttpClient(self.connection), warn=self._warn)
+        transport = OverHttpClient(self.connection)
+        return Client(self.connection, self._timeout, 0, transport=transport, warn=self._warn, stale=self._stale)
 
     async def _operate(
         self, method: str, path: str, parameters: Mapping[str, str], body: Any, progress: Progress | None
@@ -580,7 +609,7 @@ class Client:
 
         The parameters in `later` are added to every query but the first. A 410 means that the queries must begin again.
         """
-        index = 0
+        index, parameters = 0, {**_aged(self._stale), **parameters}
         while True:
             waiting = {"index": str(index), "wait": f"{HELD:g}s", **later} if index else {}
             seconds = self._timeout + (HELD * 17 / 16 if index else 0)
@@ -594,6 +623,8 @@ class Client:
                 accepted(answer, self.connection)
             if new is None:
                 raise BadAnswer(f"{answer.server} can't be watched: it answered {path} without X-Nomad-Index")
+            if new < index and parameters.get("stale") and not answer.headers.get("X-Volstore-Unknown-Index", ""):
+                continue  # This member lags behind the previous one, and a watch must not go back in time.
             index = max(new, 1)  # A query with the index 0 would be answered at once.
             yield None if answer.status == 404 else answer.json
 
@@ -607,9 +638,14 @@ def _cas(cas: int | Sequence[int] | None) -> dict[str, str]:
     return {"cas": text}
 
 
-def _within(namespace: str) -> Mapping[str, str]:
+def _aged(stale: bool | str) -> dict[str, str]:
+    """Return the parameter `stale`. Like every parameter of `find`, it may be given as the API's text."""
+    return {"stale": str(stale).lower()} if stale else {}
+
+
+def _within(namespace: str) -> dict[str, str]:
     """Return the parameter that names a namespace. Without it, a request uses the connection's namespace."""
-    return {"namespace": namespace} if namespace else _NONE
+    return {"namespace": namespace} if namespace else {}
 
 
 def _facts_path(volume_id: str) -> str:

@@ -92,6 +92,11 @@ def silent(server: str, request: _Request, *, sent: bool) -> Unreachable:
     return Unreachable(f"{server} did not answer within {request.seconds:g}s{_effect(request)}")
 
 
+def left(server: str, request: _Request) -> Unreachable:
+    """Return the error for a request that was given up, because another server was in a better state."""
+    return Unreachable(f"{server} has stopped answering, or has no leader{_effect(request)}")
+
+
 def closed(server: str, request: _Request) -> Unreachable:
     hint = (
         "; does it speak HTTPS? Then write https:// in the address" if server.startswith("http:") else _effect(request)

@@ -6,154 +6,118 @@ seen, and no event is lost or repeated.
 
 from __future__ import annotations
 
-import json
-import time
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import replace
-from http import HTTPStatus
-from http.client import HTTPException
-from itertools import count
+from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import aclosing, suppress
 from typing import Any
 
-from volstore.client import ClientError, HttpError, SyncClient, members_of
-from volstore.client.connection import addresses_in
-from volstore.client.members import LEARN_AGAIN, pause_after
+from volstore.client.connection import Connection
+from volstore.client.errors import BadAnswer, ClientError, HttpError, Unreachable
+from volstore.client.exchange import Answer, Request, Transport, accepted, request_of
+from volstore.client.members import Members, pause_after
 
 STREAM = "/v1/event/stream"
-SILENCE = 30.0
-"""A member that sends no line for so many seconds counts as lost. A working member sends a heartbeat every 10 s."""
-_MOST_MEMBERS = 16
-_QUIET_ATTEMPTS = 4
+SILENCE = 15.0
+"""A stream without a line for so many seconds is opened again. A working server sends a heartbeat every 5 s, and Nomad
+every 10 s. The probes find a silent member much sooner, but can't see behind a proxy."""
+_QUIET_FAILURES = 3
 _NEVER = 2**64 - 1
 """An index that no event will ever have. It is asked for when only the answer's headers are needed."""
 
 
 class Follower:
-    """Yields each line of the event stream once, and leaves the heartbeats out.
-
-    `start` is the first index that is wanted. 0 means all events that the member still has, and None means only new
-    events. `lost` is called with the reason when a member is lost.
-    """
+    """Yields each line of the event stream once, and leaves the heartbeats out. See `Client.events`."""
 
     def __init__(
         self,
-        client: SyncClient,
-        topics: Sequence[str],
-        start: int | None,
-        lost: Callable[[str], None] = lambda why: None,
+        members: Members,
+        transport: Transport,
+        connection: Connection,
+        parameters: Sequence[tuple[str, str]],
+        lost: Callable[[str], None],
     ) -> None:
-        given = client.connection
-        self._clients = [
-            SyncClient(replace(given, address=address), SILENCE, patience=0) for address in addresses_in(given)
-        ]
-        self._topics = [("topic", topic) for topic in topics]
-        self._start = start
+        self._members, self._transport, self._connection = members, transport, connection
+        self._parameters, self._lost = parameters, lost
         self._next = 0
-        self._lost = lost
-        self._learned_at = 0.0
-        self._may_learn = True
 
-    def lines(self) -> Iterator[dict[str, Any]]:
+    async def lines(self, start: int | None) -> AsyncGenerator[dict[str, Any]]:
         """Yield lines for ever. Raises ClientError if no member serves the stream at the start, or if any member
         refuses it."""
-        client, newest, first = self._begin()
-        self._next = newest + 1 if self._start is None else self._start or first
-        self._learn_members(client)
+        self._members.learn_members()
+        if start:
+            self._next = start
+        else:
+            answer = await self._open(_NEVER)
+            assert answer.rest is not None
+            answer.rest.close()
+            self._next = (answer.number("X-Nomad-Index") or 0) + 1 if start is None else _first(answer)
+        answer = await self._open_at_best()
         while True:
-            before, client = client, self._choose()
-            if client.connection != before.connection:
-                self._learn_members(client)
-            yield from self._read(client)
-
-    def _begin(self) -> tuple[SyncClient, int, int]:
-        """Return the first member that serves the stream, with its newest and its oldest index. A member without a
-        leader can't serve it, but is still asked for the other members."""
-        errors: dict[str, ClientError] = {}
-        while client := next((known for known in self._clients if known.connection.address not in errors), None):
+            began = self._transport.now()
             try:
-                return client, *self._look(client)
-            except ClientError as error:
-                _raise_if_final(error)
-                errors[client.connection.address] = error
-                if isinstance(error, HttpError) and error.status == HTTPStatus.SERVICE_UNAVAILABLE:
-                    self._learn_members(client)
-        raise next(iter(errors.values()))
+                async with aclosing(self._read(answer)) as lines:
+                    async for line in lines:
+                        yield line
+            except Unreachable as error:
+                self._lost(str(error))
+            # A server that ends each stream at once must not be asked in a tight loop.
+            await self._transport.pause(pause_after(2) if self._transport.now() - began < 1 else 0.0)
+            answer = await self._open_again()
 
-    def _read(self, client: SyncClient) -> Iterator[dict[str, Any]]:
-        """Yield lines from one member until that member is lost, or lacks events that another member has."""
+    async def _read(self, answer: Answer) -> AsyncGenerator[dict[str, Any]]:
+        """Yield the lines of one answer. Raises Unreachable when its member is lost."""
+        assert answer.rest is not None
+        unfinished = bytearray()
         try:
-            with client.endless(STREAM, [*self._topics, ("index", str(self._next))]) as answer:
-                while read := answer.readline():
-                    if time.monotonic() - self._learned_at >= LEARN_AGAIN:
-                        self._learn_members(client)
-                    line = json.loads(read)
-                    if "UnknownIndex" not in line.get("Missed", ()):
-                        if line.get("Index", 0) < self._next:
-                            continue
-                        if "Missed" in line and any(first <= self._next for first, _ in self._able()):
-                            return
-                    self._next = line["Index"] + 1
-                    yield line
-            self._lost(f"{client.connection.address} ended the stream")
-        except (ClientError, OSError, HTTPException, ValueError) as error:
-            _raise_if_final(error)
-            self._lost(f"{client.connection.address}: {error}")
+            while True:
+                unfinished += (piece := await self._members.read(answer, answer.rest))
+                if b"\n" not in piece:
+                    continue
+                *whole, unfinished = unfinished.split(b"\n")
+                for text in whole:
+                    line = answer._replace(body=bytes(text)).json or {}
+                    if not isinstance(line, dict):
+                        raise BadAnswer(f"{answer.server} sent something that is no event; is it volstore?")
+                    if line.get("Index", -1) >= self._next or "UnknownIndex" in line.get("Missed", ()):
+                        self._next = line["Index"] + 1
+                        yield line
+                # The stream needs no list of members now, and the next try will come with the next line.
+                with suppress(Unreachable):
+                    await self._members.learn_if_due(SILENCE)
+        finally:
+            answer.rest.close()
 
-    def _choose(self) -> SyncClient:
-        """Return a member that has the next index, or else the member that lacks the fewest events. Waits until a
-        member answers."""
-        for attempt in count():
-            if able := self._able():
-                return able[0][1]
-            if attempt == _QUIET_ATTEMPTS:
+    async def _open_again(self) -> Answer:
+        """Open the stream, however long the members are away."""
+        failures = 0
+        while True:
+            try:
+                return await self._open_at_best()
+            except ClientError as error:
+                if isinstance(error, HttpError) and error.status < 500 and error.status != 429:
+                    raise  # Any other member would refuse too.
+            failures += 1
+            if failures == _QUIET_FAILURES:
                 self._lost("no member serves events now: each is away or has no leader; trying on")
-            time.sleep(pause_after(attempt + 1))
-        raise AssertionError("counting has no end")
+            await self._transport.pause(pause_after(failures))
 
-    def _able(self) -> list[tuple[int, SyncClient]]:
-        """Return members that answer, each with the first wanted index that it has. Those that lack the fewest events
-        come first."""
-        found: list[tuple[int, SyncClient]] = []
-        for client in self._clients:
-            try:
-                first = max(self._look(client)[1], self._next)
-            except ClientError as error:
-                _raise_if_final(error)
-                continue
-            found.append((first, client))
-            if first == self._next:
-                break
-        return sorted(found, key=lambda pair: pair[0])
+    async def _open_at_best(self) -> Answer:
+        """Open the stream at a member that has the next index, or else at the member that lacks the fewest events."""
+        answer = await self._open(self._next)
+        if _first(answer) <= self._next:
+            return answer
+        assert answer.rest is not None
+        answer.rest.close()
+        await self._members.go_to_best(self._request(_NEVER), lambda other: max(_first(other), self._next))
+        return await self._open(self._next)
 
-    def _look(self, client: SyncClient) -> tuple[int, int]:
-        """Return a member's newest index, and the oldest index whose events it still has."""
-        with client.endless(STREAM, [*self._topics, ("index", str(_NEVER))]) as answer:
-            return int(answer.headers["X-Nomad-Index"]), int(answer.headers["X-Volstore-First-Index"])
+    async def _open(self, index: int) -> Answer:
+        return accepted(await self._members.ask(self._request(index)), self._connection)
 
-    def _learn_members(self, asked: SyncClient) -> None:
-        """Add the cluster's other members, if the token may list them. Members that were known before stay at the end
-        of the list, because a member that has just started doesn't know all addresses."""
-        self._learned_at = time.monotonic()
-        if not self._may_learn:
-            return
-        first, *earlier = self._clients
-        try:
-            members = members_of(asked)
-        except ClientError as error:
-            self._may_learn = not _is_final(error)
-            if not earlier:
-                address = first.connection.address
-                self._lost(f"only {address} is followed, as the other members can't be asked for: {error}")
-            return
-        known = {client.connection.address: client.connection for client in (first, *members.values(), *earlier)}
-        self._clients = [SyncClient(connection, SILENCE, patience=0) for connection in known.values()][:_MOST_MEMBERS]
+    def _request(self, index: int) -> Request:
+        parameters = [*self._parameters, ("index", str(index))]
+        return request_of(self._connection, "GET", STREAM, parameters, seconds=SILENCE)._replace(is_endless=True)
 
 
-def _is_final(error: Exception) -> bool:
-    """Return whether the error is a refusal that any other member would repeat."""
-    return isinstance(error, HttpError) and error.status < 500 and error.status != 429
-
-
-def _raise_if_final(error: Exception) -> None:
-    if _is_final(error):
-        raise error
+def _first(answer: Answer) -> int:
+    """Return the oldest index whose events the member still has. Nomad doesn't say that."""
+    return answer.number("X-Volstore-First-Index") or 0

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping
+import re
+from collections.abc import Collection, Coroutine, Iterable, Mapping
 from typing import Any, NamedTuple, Protocol
 from urllib.parse import urlencode
 
 from volstore.client.connection import Connection
 from volstore.client.errors import BadAnswer, HttpError
-from volstore.protocol.refusals import NO_PLUGIN, REASON_HEADER, reason_in
+from volstore.protocol.refusals import NO_LEADER, NO_PLUGIN, REASON_HEADER, reason_in
 
 CONNECTING = 5.0
 """The time limit for connecting, in seconds."""
@@ -17,6 +18,10 @@ CREATE_ONLY = {"If-None-Match": "*"}
 """With these headers, a register fails instead of changing a volume that exists."""
 WARNING = "X-Volstore-Warning"
 """In this header a server names the parts of a request that it has ignored."""
+_BUSY = frozenset({429, 502, 503, 504})
+"""With these statuses a server, or a proxy in front of it, says that it can't answer now."""
+_BLOCKING = re.compile(r"[?&]index=0*[1-9]")
+_WAITING = re.compile(r"[?&]wait=|^/v1/operator/(snapshot|compact)")
 
 
 def keeping_secrets(volumes: Iterable[Mapping[str, Any]]) -> dict[str, str]:
@@ -26,13 +31,31 @@ def keeping_secrets(volumes: Iterable[Mapping[str, Any]]) -> dict[str, str]:
 
 
 class Request(NamedTuple):
-    """An HTTP request. `target` is its quoted path and query, and `seconds` is the time limit for the answer."""
+    """An HTTP request. `target` is its quoted path and query, and `seconds` is the time limit for the answer.
+
+    If `address` is an IP address, the connection goes there instead of to the server's name. With `alone`, the request
+    gets a new connection. With `is_endless`, the body of a successful answer is left to `Answer.rest`, and `seconds` is
+    the time limit for each piece.
+    """
 
     method: str
     target: str
     headers: Mapping[str, str]
     body: bytes | None = None
     seconds: float = 60.0
+    address: str = ""
+    alone: bool = False
+    is_endless: bool = False
+
+    @property
+    def is_held(self) -> bool:
+        """Whether this is a blocking query, which a server holds until something changes."""
+        return self.method == "GET" and not self.is_endless and _BLOCKING.search(self.target) is not None
+
+    @property
+    def is_slow(self) -> bool:
+        """Whether a healthy server is expected to take long."""
+        return self.is_held or _WAITING.search(self.target) is not None
 
     def __repr__(self) -> str:
         """Leave the headers out, because they contain the token."""
@@ -49,13 +72,25 @@ class Headers(Protocol):
     def items(self) -> Iterable[tuple[str, str]]: ...
 
 
+class Rest(Protocol):
+    """The body of an answer that never ends."""
+
+    async def read(self) -> bytes:
+        """Return the next piece, or nothing if the server has ended the answer. Raises Unreachable."""
+        ...
+
+    def close(self) -> None: ...
+
+
 class Answer(NamedTuple):
-    """An HTTP answer. `server` is the URL of the member that gave it."""
+    """An HTTP answer. `server` is the URL of the member that gave it. `address` and `rest` are as in `Request`."""
 
     server: str
     status: int
     headers: Headers
     body: bytes
+    address: str = ""
+    rest: Rest | None = None
 
     @property
     def text(self) -> str:
@@ -88,12 +123,41 @@ class Answer(NamedTuple):
         return int(said) if said.isascii() and said.isdigit() else None
 
 
+def is_busy(answer: Answer) -> bool:
+    """Return whether the answer means "not now"."""
+    return answer.status in _BUSY or answer.reason == NO_LEADER  # Nomad answers with 500 when it has no leader.
+
+
+class Job[T](Protocol):
+    """A coroutine that runs beside its caller: a task of asyncio, or a thread."""
+
+    def done(self) -> bool: ...
+
+    def cancelled(self) -> bool: ...
+
+    def result(self) -> T: ...
+
+    def cancel(self) -> object: ...
+
+
 class Transport(Protocol):
     """Carries requests to a server. A transport whose methods never suspend can be used without an event loop."""
 
     async def send(self, server: str, request: Request) -> Answer:
         """Send the request once. Raises Unreachable if no answer comes, and BadAddress if repeating can't help."""
         ...
+
+    async def addresses_of(self, host: str) -> list[str]:
+        """Return the IP addresses of a host name, or none if it can't be looked up."""
+        ...
+
+    def start[T](self, work: Coroutine[Any, Any, T]) -> Job[T]: ...
+
+    async def wait(self, jobs: Collection[Job[Any]], seconds: float | None) -> None:
+        """Return when one of the jobs is done, or after `seconds`."""
+        ...
+
+    def now(self) -> float: ...
 
     async def pause(self, seconds: float) -> None: ...
 

@@ -1,23 +1,27 @@
 """Sends a request to one member after another until a member answers, without having it executed twice.
 
 A read can always be repeated, and so can a write that certainly had no effect. Any other write is repeated only with
-volstore, which executes requests with the same Idempotency-Key only once. Nomad has no such keys.
+volstore, which executes requests with the same Idempotency-Key only once. Nomad has no such keys. A request that can be
+repeated leaves a silent member as soon as lookout.py finds a better one. Any other request goes only to a member that
+has just answered a probe, and stays there.
 """
 
 from __future__ import annotations
 
 import os
 import random
-import time
-from collections.abc import Mapping
+import re
+from collections.abc import Callable, Mapping
 from itertools import count
 from typing import Any
 
-from volstore.client.connection import Connection, ports_of, servers_of, to_member
-from volstore.client.errors import BadAddress, Unreachable
-from volstore.client.exchange import Answer, Request, Transport
+from volstore.client.connection import Connection, servers_of, to_member
+from volstore.client.errors import BadAddress, ClientError, Unreachable, left
+from volstore.client.exchange import Answer, Job, Request, Rest, Transport, is_busy
+from volstore.client.lookout import HELD, Better, Lookout, Result, discard
+from volstore.client.places import Place, Places
 from volstore.common.text import join_address
-from volstore.protocol.refusals import KEY_NEEDS_TOKEN, NO_LEADER
+from volstore.protocol.refusals import KEY_NEEDS_TOKEN, NO_LEADER, NOT_APPLIED, REASON_HEADER
 
 MEMBERS = "/v1/agent/members"
 ANSWERING = 15.0
@@ -30,8 +34,10 @@ FIRST_PAUSE, LONGEST_PAUSE = 0.1, 2.0
 AT_A_LIMIT = 10.0
 """If a server says that its caller exceeds a rate limit, and when to come back, the request is repeated for so many
 seconds even without patience. Otherwise a command that writes much would stop half-way."""
-_BUSY = frozenset({429, 502, 503, 504})
-"""With these statuses a server, or a proxy in front of it, says that it can't answer now."""
+NEVER_REPEATED = re.compile(r"/v1/(operator/(raft/[^?]+|snapshot|notify/test)|acl/(login|oidc/complete-auth))(\?|$)")
+"""No Idempotency-Key protects these writes. The restore of a registry backup stores its key only when it is done."""
+ANSWERED_ONCE = re.compile(r"/v1/(acl/(token|token/onetime|token/onetime/exchange|bootstrap)|join/(token|node))(\?|$)")
+"""Only the first answer to these writes has the new secret, so they wait for that answer for as long as it may come."""
 
 
 class Members:
@@ -39,13 +45,10 @@ class Members:
 
     def __init__(self, connection: Connection, transport: Transport, patience: float) -> None:
         """`patience` is as for `Client`. Raises BadAddress if the connection's address is invalid."""
-        self.of_volstore = False
-        """Whether the last answer came from volstore, and not from Nomad."""
-        self._given = self._known = servers_of(connection)
-        self._at = self._given[0]
-        self._ports = {ports[0]: ports for ports in ports_of(connection) if len(ports) > 1}
-        """The two possible URLs of each server that was given without a port. The URL that has last answered comes
-        first."""
+        self._of_volstore: bool | None = None
+        """This is None until a server has answered."""
+        self._places = Places(connection, transport)
+        self._lookout = Lookout(transport, self._send, self._places)
         self._connection = connection
         self._transport = transport
         self._patience = patience
@@ -53,17 +56,31 @@ class Members:
         """`_learns` says whether this client asks the cluster for its members at all. `_stale` says that it must do so
         before the next request."""
         self._learned_at: float | None = None
+        self._learning: Job[Result] | None = None
         self._may_send_keys = True
         """This becomes false when a server refuses an Idempotency-Key, as it does with access control and no token."""
 
     @property
+    def of_volstore(self) -> bool:
+        """Whether the last answer came from volstore, and not from Nomad."""
+        return bool(self._of_volstore)
+
+    @property
     def does_once(self) -> bool:
-        """Whether a write gets an Idempotency-Key. It does if the server is volstore, and `patience` allows repeats."""
-        return self._learns and self.of_volstore and self._may_send_keys
+        """Whether a write is known to get an Idempotency-Key that the servers obey."""
+        return self.of_volstore and self._may_send_keys
 
     def also_ask(self, servers: tuple[str, ...]) -> None:
         """Use these members besides those of the connection."""
-        self._known = tuple(dict.fromkeys((*self._given, *servers)))
+        self._places.also(servers)
+
+    async def close(self) -> None:
+        """End the probes, and close the transport."""
+        self._lookout.close()
+        self._places.close()
+        if self._learning is not None:
+            self._learning.cancel()
+        await self._transport.close()
 
     async def ask(self, request: Request, key: str = "") -> Answer:
         """Send the request, and return the answer. An answer that means "not now" is returned only if no member gave
@@ -71,95 +88,213 @@ class Members:
 
         `key` is the Idempotency-Key of a write. By default a new key is made.
         """
-        is_due = self._learned_at is not None and time.monotonic() - self._learned_at >= LEARN_AGAIN
-        if is_due:
-            self._learned_at = time.monotonic()  # Set this first, so that other tasks don't ask at the same time.
-        if (self._stale or is_due) and _is_busy(answer := await self._learn(request.seconds)):
+        if (answer := await self.learn_if_due(request.seconds)) and is_busy(answer):
             return answer  # The patience was used up in asking for the members.
-        if request.method != "GET" and self.does_once:
-            keyed = request._replace(headers={**request.headers, "Idempotency-Key": key or new_key()})
-            answer = await self.repeat(keyed, harmless=True)
-            if self._connection.token or answer.reason != KEY_NEEDS_TOKEN:
+        takes_key = request.method != "GET" and not NEVER_REPEATED.match(request.target)
+        if (
+            takes_key
+            and self._of_volstore is not False
+            and self._may_send_keys
+            and (self._learns or len(self._places) > 1)
+        ):
+            keyed = request._replace(headers={"Idempotency-Key": key or new_key(), **request.headers})
+            answer = await self.repeat(keyed, harmless=None)
+            if answer.reason != KEY_NEEDS_TOKEN:
                 return answer
-            self._may_send_keys = False
+            # A token that the servers don't know yet, as in a bootstrap, may be allowed a key later.
+            self._may_send_keys = bool(self._connection.token)
         return await self.repeat(request, harmless=request.method == "GET")
 
-    async def repeat(self, request: Request, *, harmless: bool) -> Answer:
+    async def repeat(self, request: Request, *, harmless: bool | None) -> Answer:
         """Try the request at the members known so far, without adding an Idempotency-Key. `harmless` says that the
-        request may be repeated even if it may have been executed."""
-        end = last = None
-        unusable: set[str] = set()
+        request may be repeated even if it may have been executed. None means that it may if the servers are volstore.
+        """
+        transport, failures = self._transport, _Failures(request)
+        end, moves_end = None, transport.now() + request.seconds
         for attempt in count(1):
-            server = self._at
-            tried: Answer | Unreachable | BadAddress
-            try:
-                tried = await self._send(server, request)
-            except Unreachable as error:
-                tried, asked, had_no_effect = error, 0, not error.sent
-            except BadAddress as error:  # One member's bad certificate says nothing about the other members.
-                unusable.add(server)
-                tried, asked, had_no_effect = error, 0, True
+            place, tried = await self._try(request, harmless)
+            if isinstance(tried, Answer) and not is_busy(tried):
+                return tried
+            if isinstance(tried, Better):
+                failures.add(place, left(place.url, request))
+                if (tried.is_ready or tried.place not in failures) and transport.now() < moves_end:
+                    self._leave(place, tried.place)
+                    continue
             else:
-                if not _is_busy(tried):
-                    self.of_volstore = tried.of_volstore
-                    return tried
-                asked, had_no_effect = tried.number("Retry-After") or 0, tried.status == 429
-            if last is None or not had_no_effect or (request.method == "GET" and server not in unusable):
-                # For a write, an error without effect must not hide an earlier one that may have had an effect.
-                last = tried
-            self._leave(server)
+                failures.add(place, tried)
+            self._leave(place)
+            asked = (tried.number("Retry-After") or 0) if isinstance(tried, Answer) else 0
+            had_no_effect = _had_no_effect(tried)
+            if harmless is None and self._of_volstore is None and not had_no_effect and len(self._places) > 1:
+                await self._lookout.better_than(self._places.present)  # Any answer shows whether this is volstore.
             # Another member may answer, so each member is asked once before the first pause.
-            rounds = attempt // len(self._known)
+            rounds = attempt // len(self._places)
             pause = max(asked, pause_after(rounds)) if rounds else 0.0
-            now = time.monotonic()
+            now = transport.now()
             if end is None:
                 end = now + max(self._patience, AT_A_LIMIT if had_no_effect and asked else 0.0)
-            if not (harmless or had_no_effect) or (pause and now + pause > end) or unusable.issuperset(self._known):
-                if isinstance(last, Exception):
-                    raise last
-                return last
-            await self._transport.pause(pause)
+            may_repeat = had_no_effect or self._is(harmless)
+            if not may_repeat or (pause and now + pause > end) or failures.unusable.issuperset(self._places):
+                return failures.telling()
+            await transport.pause(pause)
         raise AssertionError("counting has no end")
 
-    async def _send(self, server: str, request: Request) -> Answer:
-        if server not in self._ports:
-            return await self._transport.send(server, request)
-        first, second = self._ports[server]
+    async def read(self, answer: Answer, rest: Rest) -> bytes:
+        """Return the next piece of an answer that never ends. Raises Unreachable if its member ends it or is lost."""
+        place, reading = self._places.of_answer(answer), self._transport.start(_read(rest))
         try:
-            return await self._transport.send(first, request)
-        except Unreachable as error:
-            if error.sent:
-                raise
-            try:
-                answer = await self._transport.send(second, request)
-            except Unreachable as again:
-                raise again if again.sent else Unreachable(f"{error} Nor does {second} answer", sent=False) from None
-        self._ports[server] = second, first
+            while not reading.done():
+                if better := await self._lookout.wait(place, [reading], HELD, None):
+                    self._leave(place, better.place)
+                    raise Unreachable(f"{place.url} has stopped answering, or has no leader")
+        finally:
+            reading.cancel()
+        if (piece := reading.result()) and isinstance(piece, bytes):
+            return piece
+        self._leave(place)
+        raise piece or Unreachable(f"{place.url} ended the stream")
+
+    async def go_to_best(self, request: Request, rank: Callable[[Answer], int]) -> None:
+        """Send a read to all members at once, and go on at the member whose successful answer has the lowest rank."""
+        places = dict.fromkeys((self._places.present, *self._places))
+        asking = {place: self._transport.start(self._send(place, request)) for place in places}
+        try:
+            until, ranks = self._transport.now() + HELD.grace, {}
+            for place, job in asking.items():
+                await self._transport.wait([job], max(0.0, until - self._transport.now()))
+                if job.done() and isinstance(answer := job.result(), Answer) and answer.status == 200:
+                    ranks[place] = rank(answer)
+        finally:
+            for job in asking.values():
+                discard(job)
+        if ranks:
+            self._places.leave(self._places.present, min(ranks, key=ranks.__getitem__))
+
+    async def probed(self) -> Place:
+        """Return the best place for a request that must stay where it is sent."""
+        place = await self._places.located()
+        if len(self._places) > 1 and (better := await self._lookout.better_than(place)):
+            self._leave(place, better.place)
+            return better.place
+        return place
+
+    def _is(self, harmless: bool | None) -> bool:
+        return self.of_volstore if harmless is None else harmless
+
+    async def _try(self, request: Request, harmless: bool | None) -> tuple[Place, Result | Better]:
+        """Send the request once, to the present member."""
+        if harmless is False or ANSWERED_ONCE.match(request.target):
+            place = await self.probed()
+            return place, await self._send(place, request._replace(alone=not self._is(harmless)))
+        place = await self._places.located()
+        # The probes that find a better place also show whether the servers are volstore.
+        return place, await self._lookout.send(place, request, lambda: self._is(harmless))
+
+    async def _send(self, place: Place, request: Request) -> Result:
+        try:
+            answer = await self._places.send(place, request)
+        except (Unreachable, BadAddress) as error:  # One member's bad certificate says nothing about the other members.
+            return error
+        if answer.of_volstore or not is_busy(answer):  # A proxy may have given an answer that means "not now".
+            self._of_volstore = answer.of_volstore
         return answer
 
-    def _leave(self, server: str) -> None:
-        """Switch to the next member, unless another task has done so already, and have the list of members read
-        again."""
-        if server == self._at:
-            place = self._known.index(server) if server in self._known else -1
-            self._at = self._known[(place + 1) % len(self._known)]
-        self._stale = self._learns
+    def _leave(self, place: Place, to: Place | None = None) -> None:
+        """Switch to another member, and have the list of members read again."""
+        if self._places.leave(place, to):
+            self._stale = self._learns
 
-    async def _learn(self, seconds: float) -> Answer:
+    def learn_members(self) -> None:
+        """Ask the cluster for its members from now on, even without patience."""
+        if not self._learns:
+            self._learns = self._stale = True
+
+    async def learn_if_due(self, seconds: float) -> Answer | None:
+        """Read the list of members if that is due, and return the answer. All tasks share one such request. Raises
+        Unreachable and BadAddress."""
+        transport, learning = self._transport, self._learning
+        if learning is None or learning.done():
+            is_due = self._learned_at is not None and transport.now() - self._learned_at >= LEARN_AGAIN
+            if not (self._stale or is_due):
+                return None
+            learning = self._learning = transport.start(self._learn(seconds))
+        elif not self._stale:
+            return None  # The known members serve meanwhile.
+        await transport.wait([learning], None)
+        if learning.cancelled():
+            raise RuntimeError("the client is closed")
+        if isinstance(result := learning.result(), Unreachable):
+            # Only the question for the members was sent, and not the caller's own request.
+            raise Unreachable(str(result), sent=False)
+        if isinstance(result, ClientError):
+            raise result
+        return result
+
+    async def _learn(self, seconds: float) -> Result:
         """Ask for the other members, which works if the token has the right. With Nomad nothing is learned, because its
         members don't give the addresses of their API."""
         headers = {"X-Nomad-Token": self._connection.token} if self._connection.token else {}
+        if self._learned_at is not None:
+            self._learned_at = self._transport.now()
         try:
             answer = await self.repeat(Request("GET", MEMBERS, headers, seconds=min(seconds, ANSWERING)), harmless=True)
-        except Unreachable as error:
-            error.sent = False  # Only the question for the members was sent, and not the caller's own request.
-            raise
-        self._stale = _is_busy(answer)
-        if answer.status == 200 and self.of_volstore:
-            self._learned_at = time.monotonic()
-            found = connections(answer.json, self._connection, answer.server)
-            self.also_ask(tuple(servers_of(member)[0] for member in found.values()))
+            self._stale = is_busy(answer)
+            if answer.status == 200 and self.of_volstore:
+                self._learned_at = self._transport.now()
+                found = connections(answer.json, self._connection, answer.server)
+                self.also_ask(tuple(servers_of(member)[0] for member in found.values()))
+        except ClientError as error:
+            return error
         return answer
+
+
+class _Failures:
+    """The failed tries of one request."""
+
+    def __init__(self, request: Request) -> None:
+        self.unusable: set[Place] = set()
+        self._is_write = request.method != "GET"
+        self._latest: dict[Place, Result] = {}
+        self._doubtful: Result | None = None
+        """The last try of a write that may have had an effect."""
+
+    def __contains__(self, place: Place) -> bool:
+        return place in self._latest
+
+    def add(self, place: Place, result: Result) -> None:
+        if isinstance(result, BadAddress):
+            self.unusable.add(place)
+        self._latest[place] = result
+        is_unapplied = isinstance(result, Answer) and result.reason == NOT_APPLIED
+        if self._is_write and not _had_no_effect(result) and not is_unapplied:
+            self._doubtful = result
+
+    def telling(self) -> Answer:
+        """Return or raise the failure that says the most. A living server's "no leader" explains why the other servers
+        are unreachable. But no failure may hide that an earlier try of a write may have had an effect."""
+        answers = [result for result in self._latest.values() if isinstance(result, Answer)]
+        leaderless = [answer for answer in answers if answer.reason in (NO_LEADER, NOT_APPLIED)]
+        errors = sorted(self._latest.values(), key=lambda result: isinstance(result, BadAddress))
+        told = self._doubtful or (leaderless or answers or errors)[0]
+        if leaderless and isinstance(told, Unreachable):
+            text = f"No cluster leader; {told}"
+            return leaderless[0]._replace(headers={REASON_HEADER: NO_LEADER}, body=text.encode())
+        if isinstance(told, ClientError):
+            raise told
+        return told
+
+
+def _had_no_effect(tried: Result | Better) -> bool:
+    if isinstance(tried, Answer):
+        return tried.status == 429
+    return isinstance(tried, BadAddress) or (isinstance(tried, Unreachable) and not tried.sent)
+
+
+async def _read(rest: Rest) -> bytes | ClientError:
+    try:
+        return await rest.read()
+    except ClientError as error:
+        return error
 
 
 def new_key() -> str:
@@ -176,10 +311,6 @@ def connections(members: Mapping[str, Any], connection: Connection, asked: str) 
             name = member["Name"].removesuffix(f".{tags['region']}")
             found[name] = to_member(connection, asked, join_address(tags["http_addr"], tags["http_port"]))
     return found
-
-
-def _is_busy(answer: Answer) -> bool:
-    return answer.status in _BUSY or answer.reason == NO_LEADER  # Nomad answers with 500 when it has no leader.
 
 
 def pause_after(rounds: int) -> float:

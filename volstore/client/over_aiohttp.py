@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import math
+import socket
 import ssl
+from collections.abc import Collection, Coroutine
 from types import SimpleNamespace
+from typing import Any, cast
 
 import aiohttp
 from aiohttp.abc import AbstractResolver
 from yarl import URL
 
 from volstore.client.errors import ClientError, broken, closed, refused, silent, unsendable
-from volstore.client.exchange import CONNECTING, Answer, Request
+from volstore.client.exchange import CONNECTING, Answer, Job, Request
 
 
 class OverAiohttp:
@@ -20,6 +23,7 @@ class OverAiohttp:
     redirects.
 
     If a reused connection turns out to be closed, aiohttp sends the same request once more, as Nomad's Go clients do.
+    A request with `alone` is never sent twice.
     """
 
     def __init__(
@@ -38,47 +42,109 @@ class OverAiohttp:
         self._tls = tls
         self._decompress = decompress
         self._resolver = resolver
-        self._session: aiohttp.ClientSession | None = None
+        self._sessions: dict[bool, aiohttp.ClientSession] = {}
+        """The session for requests with `alone`, and the session for all others."""
         self._closed = False
         self._name = tls_server_name or None
 
     async def send(self, server: str, request: Request) -> Answer:
         trace = SimpleNamespace(sent=False)
+        limit = aiohttp.ClientTimeout(
+            total=None if request.is_endless else request.seconds,
+            sock_read=request.seconds if request.is_endless else None,
+            sock_connect=CONNECTING,
+            ceil_threshold=math.inf,
+        )
         try:
-            async with self._opened().request(
+            url, headers, name = URL(server + request.target, encoded=True), dict(request.headers), self._name
+            if request.address:
+                headers["Host"], name = url.raw_authority, name or url.raw_host
+                url = url.with_host(request.address)
+            response = await self._opened(request.alone).request(
                 request.method,
-                URL(server + request.target, encoded=True),
+                url,
                 data=request.body,
-                headers=dict(request.headers),
-                timeout=aiohttp.ClientTimeout(total=request.seconds, sock_connect=CONNECTING, ceil_threshold=math.inf),
-                server_hostname=self._name,
+                headers=headers,
+                timeout=limit,
+                server_hostname=name if url.scheme == "https" else None,
                 trace_request_ctx=trace,
                 allow_redirects=False,
-            ) as response:
+                middlewares=(_once,) if request.alone else None,
+            )
+            if request.is_endless and response.status < 300:
+                return Answer(server, response.status, response.headers, b"", rest=_Rest(server, request, response))
+            async with response:
                 return Answer(server, response.status, response.headers, await response.read())
+        except _Lost as lost:
+            raise _translated(server, request, lost.args[0], sent=trace.sent) from None
         except (aiohttp.ClientError, OSError, ValueError) as error:
             # This also catches TimeoutError, which is an OSError.
             raise _translated(server, request, error, sent=trace.sent) from None
+
+    async def addresses_of(self, host: str) -> list[str]:
+        try:
+            found = await (self._resolver or aiohttp.ThreadedResolver()).resolve(host, 0, socket.AF_UNSPEC)
+        except OSError, ValueError:
+            return []
+        return [one["host"] for one in found]
+
+    def start[T](self, work: Coroutine[Any, Any, T]) -> Job[T]:
+        return asyncio.create_task(work)
+
+    async def wait(self, jobs: Collection[Job[Any]], seconds: float | None) -> None:
+        if jobs:
+            tasks = cast("Collection[asyncio.Task[Any]]", jobs)
+            await asyncio.wait(tasks, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+        else:
+            await asyncio.sleep(seconds or 0.0)
+
+    def now(self) -> float:
+        return asyncio.get_running_loop().time()
 
     async def pause(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
     async def close(self) -> None:
         self._closed = True
-        if self._session is not None:
-            await self._session.close()
+        for session in self._sessions.values():
+            await session.close()
 
-    def _opened(self) -> aiohttp.ClientSession:
+    def _opened(self, alone: bool) -> aiohttp.ClientSession:
         if self._closed:
             raise RuntimeError("the client is closed")
-        if self._session is None:
+        if alone not in self._sessions:
             trace = aiohttp.TraceConfig()
             trace.on_request_headers_sent.append(_note_sent)
-            connector = aiohttp.TCPConnector(limit=0, ssl=self._tls or True, resolver=self._resolver)
-            self._session = aiohttp.ClientSession(
+            connector = aiohttp.TCPConnector(limit=0, ssl=self._tls or True, resolver=self._resolver, force_close=alone)
+            self._sessions[alone] = aiohttp.ClientSession(
                 connector=connector, trace_configs=[trace], auto_decompress=self._decompress
             )
-        return self._session
+        return self._sessions[alone]
+
+
+class _Rest:
+    def __init__(self, server: str, request: Request, response: aiohttp.ClientResponse) -> None:
+        self._server, self._request, self._response = server, request, response
+
+    async def read(self) -> bytes:
+        try:
+            return await self._response.content.readany()
+        except (aiohttp.ClientError, OSError) as error:
+            raise _translated(self._server, self._request, error, sent=True) from None
+
+    def close(self) -> None:
+        self._response.close()
+
+
+class _Lost(Exception):
+    """Carries the error of a lost connection past aiohttp, which would send the request again."""
+
+
+async def _once(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
+    try:
+        return await send(request)
+    except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
+        raise _Lost(error) from None
 
 
 async def _note_sent(_session: object, context: SimpleNamespace, _parameters: object) -> None:

@@ -3,24 +3,20 @@ is quick to import and needs no event loop."""
 
 from __future__ import annotations
 
+import socket
 import time
-from collections.abc import Coroutine, Iterator
-from contextlib import contextmanager
+from collections.abc import Collection, Coroutine, Iterator
+from contextlib import ExitStack, contextmanager
 from functools import cached_property
-from http.client import (
-    BadStatusLine,
-    HTTPConnection,
-    HTTPException,
-    HTTPResponse,
-    HTTPSConnection,
-    RemoteDisconnected,
-)
-from typing import TYPE_CHECKING, Any
+from http.client import BadStatusLine, HTTPConnection, HTTPException, HTTPResponse, RemoteDisconnected
+from threading import Lock
+from typing import TYPE_CHECKING, Any, cast
 from urllib.parse import urlsplit
 
-from volstore.client.connection import Connection, tls_context
+from volstore.client import threads
+from volstore.client.connection import SCHEME_PORTS, Connection, tls_context
 from volstore.client.errors import broken, closed, refused, silent, unsendable
-from volstore.client.exchange import CONNECTING, Answer, Request
+from volstore.client.exchange import CONNECTING, Answer, Job, Request
 
 if TYPE_CHECKING:
     import ssl
@@ -33,15 +29,33 @@ class OverHttpClient:
         self._settings = connection
 
     async def send(self, server: str, request: Request) -> Answer:
-        connection = self._connection(server, request)
+        with ExitStack() as opened:
+            connection = opened.enter_context(self._connected(server, request))
+            with threads.interruptible(stream := connection.sock):
+                response = opened.enter_context(_ask(connection, server, request))
+                if not request.is_endless or response.status >= 300:
+                    with _translated(server, request, sent=True):
+                        return Answer(server, response.status, response.headers, response.read())
+            rest = _Rest(server, request, stream, response, opened.pop_all())
+            return Answer(server, response.status, response.headers, b"", rest=rest)
+
+    async def addresses_of(self, host: str) -> list[str]:
         try:
-            with _ask(connection, server, request) as response, _translated(server, request, sent=True):
-                return Answer(server, response.status, response.headers, response.read())
-        finally:
-            connection.close()
+            return [str(found[4][0]) for found in socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)]
+        except OSError, ValueError:
+            return []
+
+    def start[T](self, work: Coroutine[Any, Any, T]) -> Job[T]:
+        return threads.ThreadJob(lambda: result_of(work))
+
+    async def wait(self, jobs: Collection[Job[Any]], seconds: float | None) -> None:
+        threads.wait(cast("Collection[threads.ThreadJob[Any]]", jobs), seconds)
+
+    def now(self) -> float:
+        return time.monotonic()
 
     async def pause(self, seconds: float) -> None:
-        time.sleep(seconds)  # noqa: ASYNC251  # There is no event loop that this could hold up.
+        threads.wait((), seconds)
 
     async def close(self) -> None:
         """Do nothing, because no connection outlives its request."""
@@ -49,13 +63,9 @@ class OverHttpClient:
     @contextmanager
     def endless(self, server: str, request: Request) -> Iterator[HTTPResponse]:
         """Open an answer that never ends, so that it can be read line by line. Raises the same errors as `send`."""
-        connection = self._connection(server, request)
-        try:
-            # The response must be closed too, because it owns the socket if its body ends only with the connection.
-            with _ask(connection, server, request) as response:
-                yield response
-        finally:
-            connection.close()
+        # The response must be closed too, because it owns the socket if its body ends only with the connection.
+        with self._connected(server, request) as connection, _ask(connection, server, request) as response:
+            yield response
 
     @cached_property
     def _tls(self) -> ssl.SSLContext:
@@ -63,14 +73,43 @@ class OverHttpClient:
         requests."""
         return tls_context(self._settings)
 
-    def _connection(self, server: str, request: Request) -> HTTPConnection:
-        parts, seconds = urlsplit(server), min(request.seconds, CONNECTING)
-        host, port = parts.hostname or "", parts.port
-        if parts.scheme == "http":
-            return HTTPConnection(host, port, timeout=seconds)
-        if self._settings.tls_server_name:
-            return _Named(self._settings.tls_server_name, host, port, timeout=seconds, context=self._tls)
-        return HTTPSConnection(host, port, timeout=seconds, context=self._tls)
+    @contextmanager
+    def _connected(self, server: str, request: Request) -> Iterator[HTTPConnection]:
+        parts = urlsplit(server)
+        host, port = parts.hostname or "", parts.port or 0
+        tls = self._tls if parts.scheme == "https" else None
+        with _translated(server, request, sent=False):
+            connection = HTTPConnection(host, port)
+        connection.default_port = SCHEME_PORTS[parts.scheme]  # The header Host leaves this port out.
+        try:
+            with _translated(server, request, sent=False):
+                seconds = min(request.seconds, CONNECTING)
+                connection.sock = socket.create_connection((request.address or host, port), seconds)
+                connection.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                if tls is not None:
+                    name = self._settings.tls_server_name or host
+                    connection.sock = tls.wrap_socket(connection.sock, server_hostname=name)
+            connection.sock.settimeout(request.seconds)
+            yield connection
+        finally:
+            connection.close()
+
+
+class _Rest:
+    def __init__(
+        self, server: str, request: Request, stream: socket.socket, response: HTTPResponse, opened: ExitStack
+    ) -> None:
+        self._server, self._request, self._stream, self._response = server, request, stream, response
+        self._opened = opened
+        self._reading = Lock()
+
+    async def read(self) -> bytes:
+        with self._reading, threads.interruptible(self._stream), _translated(self._server, self._request, sent=True):
+            return self._response.read1()
+
+    def close(self) -> None:
+        with self._reading:  # A read that was given up must have ended before its socket is closed.
+            self._opened.close()
 
 
 def result_of[T](coroutine: Coroutine[Any, Any, T]) -> T:
@@ -85,23 +124,8 @@ def result_of[T](coroutine: Coroutine[Any, Any, T]) -> T:
     raise RuntimeError("the transport suspended instead of blocking")
 
 
-class _Named(HTTPSConnection):
-    """An HTTPS connection to a server whose certificate has another name than its address."""
-
-    def __init__(self, name: str, *args: Any, context: Any, **kwargs: Any) -> None:
-        super().__init__(*args, context=context, **kwargs)
-        self._name, self._tls = name, context
-
-    def connect(self) -> None:
-        HTTPConnection.connect(self)
-        self.sock = self._tls.wrap_socket(self.sock, server_hostname=self._name)
-
-
 def _ask(connection: HTTPConnection, server: str, request: Request) -> HTTPResponse:
-    """Connect and send the request. Returns the response, whose body is still unread."""
-    with _translated(server, request, sent=False):
-        connection.connect()
-    connection.sock.settimeout(request.seconds)
+    """Send the request. Returns the response, whose body is still unread."""
     with _translated(server, request, sent=True):
         connection.request(request.method, request.target, request.body, dict(request.headers))
         return connection.getresponse()

@@ -1,8 +1,9 @@
 """The node agent's connection to the servers, which together are called the registry.
 
-It uses `volstore.client`, which tries the next server when a server fails. All requests concern this node: its work,
-its reports and its claims. The node's secret serves as its token. Only the first registration needs a token that may
-write nodes. Each request also names this boot, which the servers must have admitted as the node (admission.py).
+It uses `volstore.client`, which tries the next server when a server fails or falls silent. All requests concern this
+node: its work, its reports and its claims. The node's secret serves as its token. Only the first registration needs a
+token that may write nodes. Each request also names this boot, which the servers must have admitted as the node
+(admission.py).
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import asyncio
 import json
 import socket
 import ssl
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -22,9 +23,8 @@ import structlog
 from aiohttp.abc import AbstractResolver, ResolveResult
 
 from volstore.client import Answer, ClientError, Connection, segment
-from volstore.client.errors import Unreachable
-from volstore.client.exchange import CONNECTING, Request, request_of
-from volstore.client.members import MEMBERS, Members
+from volstore.client.exchange import CONNECTING, request_of
+from volstore.client.members import MEMBERS, Members, new_key
 from volstore.client.over_aiohttp import OverAiohttp
 from volstore.common.text import is_loopback
 from volstore.common.text_files import Unreadable, parse_token, read_text
@@ -50,6 +50,9 @@ node counts as down."""
 COPIES_TTL = 2.0
 """A host with copies of replicated volumes acts as if its heartbeats were due within so many seconds. Its volumes are
 frozen until it reaches a server, and only a heartbeat shows that the present server has died with the other copy."""
+_REPORTS = ("/v1/node/", "/v1/operation/")
+"""Requests below these paths get no Idempotency-Key. A fleet sends too many of them for the servers to remember, and
+heartbeats, leases and fences must not depend on room for keys."""
 _TEXT = 2048
 _NUMERIC = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
 
@@ -110,31 +113,9 @@ class _ResolverInChild(AbstractResolver):
 
 
 class _Transport(OverAiohttp):
-    """If `is_impatient`, a heartbeat that a server doesn't answer ends all requests that wait for that server. They
-    then go to the next server, without using up their own time limits."""
-
-    def __init__(self, tls: ssl.SSLContext | None, is_impatient: Callable[[], bool]) -> None:
+    def __init__(self, tls: ssl.SSLContext | None) -> None:
         self._names = _ResolverInChild()
         super().__init__(tls, resolver=self._names)
-        self._is_impatient = is_impatient
-        self._waiting: dict[asyncio.Timeout, str] = {}
-
-    async def send(self, server: str, request: Request) -> Answer:
-        limit = asyncio.timeout(None)
-        try:
-            async with limit:
-                self._waiting[limit] = server
-                return await super().send(server, request)
-        except Unreachable:
-            if request.target.endswith("/heartbeat") and self._is_impatient():
-                for other, awaited in self._waiting.items():
-                    if other is not limit and awaited == server and other.when() is None:
-                        other.reschedule(0)
-            raise
-        except TimeoutError:
-            raise Unreachable(f"{server} has stopped answering") from None
-        finally:
-            del self._waiting[limit]
 
     def own_address(self, servers: tuple[str, ...]) -> str:
         """Return the address from which this host reaches the servers, or "" if it has none but a loopback address.
@@ -159,7 +140,7 @@ class Registry:
         self._token_file = token_file
         self.has_copies = False
         """Whether the latest work gives this node a copy of a replicated volume."""
-        self._transport = _Transport(tls, lambda: self.has_copies and len(self.servers) > 1)
+        self._transport = _Transport(tls)
         # The client must not wait and retry by itself. The node agent's loops have their own pauses, and tell users
         # meanwhile why they wait.
         self._members = Members(Connection(",".join(servers)), self._transport, patience=0)
@@ -185,7 +166,7 @@ class Registry:
         return self
 
     async def __aexit__(self, *error: object) -> None:
-        await self._transport.close()
+        await self._members.close()
 
     async def ask(
         self,
@@ -229,6 +210,9 @@ class Registry:
         request = request_of(caller, method, path, (parameters or {}).items(), msgspec.to_builtins(body), seconds)
         # aiohttp would ask for gzip, and the server would then compress each node's work at each change.
         request = request._replace(headers={**request.headers, **headers, "Accept-Encoding": "identity"})
+        if method != "GET" and not path.startswith(_REPORTS) and "idempotency_token" not in (parameters or {}):
+            # A server that was left may go on later. Its copy of a claim or a delete must then have no effect.
+            request = request._replace(headers={**request.headers, "Idempotency-Key": new_key()})
         try:
             answer = await self._members.repeat(request, harmless=True)
         except ClientError as error:

@@ -15,6 +15,7 @@ import structlog
 from aiohttp import web
 from msgspec.structs import replace
 
+from volstore.common.text import join_address
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.audit import NOT_AUDITED, AuditedRequest, AuditLog
 from volstore.http.auth.authorize import never_as_gone, text_of
@@ -38,6 +39,7 @@ from volstore.http.wire import request as parts
 from volstore.http.wire.answers import encode, indent, respond
 from volstore.http.wire.connection import Connection
 from volstore.protocol.boots import BOOT_HEADER
+from volstore.protocol.probes import READY, SOCKET_HEADER
 
 _log = structlog.get_logger("volstore.http")
 
@@ -269,6 +271,8 @@ class Exchange:
             reply.text = never_as_gone(reply.text)
         if self._has_given_id:
             reply.headers = {**reply.headers, "X-Request-Id": self._id}
+        if self._path == READY and (own := self._request.get_extra_info("sockname")):
+            reply.headers = {**reply.headers, SOCKET_HEADER: join_address(own[0].removeprefix("::ffff:"), own[1])}
         if self._cors_headers:
             reply.headers = {**reply.headers, **self._cors_headers}
 
