@@ -84,6 +84,7 @@ STORE_NO_TEXT = {
     "MoveVolume",
     "OfferSession",
     "OpenSession",
+    "ReleaseByName",
     "ReleaseClaim",
     "RemoveNode",
     "RenewLease",

@@ -173,6 +173,10 @@ async def tell(log, machine):
         import story_of_clones
 
         await story_of_clones.tell(do)
+    if "claim-by-name" in do.kinds:
+        import story_of_named_claims
+
+        await story_of_named_claims.tell(do)
     if "take-claim" in do.kinds:
         for chapter in (access, claims, nodes, attachments, host_volumes):
             await chapter(do)

@@ -19,6 +19,8 @@ from volstore.core.attachments.commands import FenceNode, ReportAttachments, Rep
 from volstore.core.attachments.rows import DETACH, Condition, TargetState, VolumeState
 from volstore.core.claims.allocation_commands import PutAllocations, PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume, DetachVolume, ReleaseClaim
+from volstore.core.claims.holders import claims
+from volstore.core.claims.named import ClaimByName, ReleaseByName
 from volstore.core.codec import Stamped, encode
 from volstore.core.nodes.commands import DeleteNode, ReportNode, SetNodeStatus, UpdateDrain
 from volstore.core.nodes.rows import Drain, reported
@@ -189,6 +191,16 @@ def _of_a_fleet(draw: Random, number: int) -> tuple[commands.Command, ...]:
     )
 
 
+def _by_name(command: commands.Command, draw: Random, number: int) -> commands.Command:
+    """Turn every second claim and release into that of a named holder. Most releases guess a wrong number."""
+    if number % 2 or not isinstance(command, ClaimVolume | ReleaseClaim):
+        return command
+    holder = f"holder-{draw.randrange(2)}"
+    if isinstance(command, ClaimVolume):
+        return ClaimByName("default", command.id, holder, command.mode, take_over=draw.random() < 0.5)
+    return ReleaseByName("default", command.id, holder, draw.randint(1, 2 + number // 50), draw.random() < 0.5)
+
+
 def _registering(given: Volume, number: int) -> commands.Command:
     if number % 3:
         return RegisterVolumes((given,), if_exists=412 if number % 2 else 0)
@@ -223,7 +235,7 @@ class RegistryFlavour:
         return encode(Stamped(EPOCH + int(time * 1e9), command, Idempotency("client", tag, tag.encode())))
 
     def background(self, number: int, time: float) -> bytes:
-        """Nodes and allocations that come and go, and claim volumes that few may have at a time."""
+        """Nodes, allocations and holders that come and go, and claim volumes that few may have at a time."""
         draw = Random(number)
         name, job = f"node-{draw.randrange(6)}", f"job-{draw.randrange(3)}"
         shared = draw.choice(sorted(_SHARED))
@@ -244,7 +256,7 @@ class RegistryFlavour:
             DeleteNode(name),
             *_of_a_fleet(draw, number),
         )
-        return encode(Stamped(EPOCH + int(time * 1e9), draw.choice(kinds)))
+        return encode(Stamped(EPOCH + int(time * 1e9), _by_name(draw.choice(kinds), draw, number)))
 
     def flaw(self, machine: StateMachine) -> str | None:
         assert isinstance(machine, WatchedFsm)
@@ -252,12 +264,17 @@ class RegistryFlavour:
             found = machine.fsm.state.volume("default", id)
             if found is None:
                 continue
-            jobs = sorted({claim.job_id for claim in found.write_claims.values()})
+            jobs = sorted({claim.job_id or claim.place for claim in found.write_claims.values()})
             if len(jobs) > 1 and _SHARED[id] != "multi-node-multi-writer":
                 return f"volume {id} is written by {jobs}"
-            nodes = sorted({c.node_id for c in (*found.read_claims.values(), *found.write_claims.values())})
+            nodes = sorted({c.place for c in (*found.read_claims.values(), *found.write_claims.values())})
             if _SHARED[id].startswith("single-node") and len(nodes) > 1:
                 return f"volume {id} of a single node is claimed from {nodes}"
+        state = machine.fsm.state
+        volumes = filter(None, (state.volume("default", id) for id in (*_SHARED, "managed")))
+        named = sorted((claim.number, one.id) for one in volumes for claim in claims(one) if claim.holder)
+        if named and (len(dict(named)) < len(named) or named[-1][0] > state.last_claim_number.rows[""].number):
+            return f"named claims share a number, or are ahead of the counter: {named}"
         attachments = machine.fsm.state.attachments
         if len(there := attachments.of_volume("q", "ext-managed")) > 1:
             return f"volume managed of a single node is had by {there}"

@@ -61,6 +61,20 @@ def test_a_claim_is_released_after_its_consequence_was_read(page: Page) -> None:
     expect(page.get_by_text("Nobody")).to_be_visible()
 
 
+def test_a_named_claim_is_shown_and_taken_away(page: Page) -> None:
+    id = "sessions-postgres-replica-013"
+    put(page, f"volume/csi/{id}/claim", {"Holder": "<b>billing", "Mode": "write"})
+    page.goto("#/holders")
+    page.get_by_role("link", name="holder <b>billing with number").click()
+    expect(page.locator(".claims")).to_contain_text(re.compile(r"<b>billing.*writes.*Number\d+Since"))
+    page.get_by_role("button", name="Take away").click()
+    expect(page.get_by_role("dialog")).to_contain_text("This doesn’t stop the holder")
+    page.keyboard.type(id)
+    page.get_by_role("button", name="Take it away").click()
+    expect(page.get_by_text("Nobody")).to_be_visible()
+    expect(page.get_by_text("taken away from holder <b>billing")).to_be_visible()
+
+
 def test_a_namespace_is_made_and_removed(page: Page) -> None:
     page.goto("#/namespaces")
     page.get_by_role("button", name="Create a namespace").click()

@@ -171,7 +171,7 @@ def _summary(namespace: str, id: str, state: State) -> SummaryView:
         exists=True,
         has_older_data=False,
         holder_is_lost=is_on_a_dead_host(state, volume),
-        holders=sorted(node_name(state, node_id) for node_id in state.claimed_nodes(volume)),
+        holders=sorted(node_name(state, node_id) for node_id in state.claimed_nodes(volume) if node_id),
         ways_back=[],
     )
 

@@ -36,7 +36,7 @@ from volstore.core.standbys.states import desired_state
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.rows import Key
-from volstore.core.wording import absence, fence_advice, node_name, obstacle_of, users_behind
+from volstore.core.wording import absence, fence_advice, named_obstacle, node_name, obstacle_of, users_behind
 from volstore.http import toolkit as http
 from volstore.protocol.service_states import MAINTENANCE, RUNNING, STOPPED
 from volstore.protocol.volume_users import users_in_words
@@ -116,7 +116,9 @@ def _why_no_holder(state: State, key: Key) -> str:
     if all(row.obstacle for row in rows):
         whys = "; ".join(f"{node_name(state, row.node_id)}: {obstacle_of(state, row)}" for row in rows[:3])
         return f"no standby can take the volumes ({whys})"
-    return _still_there(state, nodes[0]) if (nodes := in_the_way_of(state, key)) else "no host has the volumes yet"
+    if not (nodes := in_the_way_of(state, key)):
+        return "no host has the volumes yet"
+    return named_obstacle(state, volumes_of(state, key), nodes[0]) or _still_there(state, nodes[0])
 
 
 def service_keys(state: State) -> set[Key]:

@@ -10,6 +10,7 @@ from msgspec.structs import asdict
 from volstore.common.text import shortened
 from volstore.core.acl.rows import AclToken
 from volstore.core.belongings import TABLES
+from volstore.core.claims.holders import named_words
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
 
@@ -85,7 +86,7 @@ def _claims(volume: Volume) -> dict[str, str]:
     """Describe each claim on the volume, by its allocation's ID."""
     uses = (("read", volume.read_claims), ("write", volume.write_claims))
     return {
-        id: f"to {use} by allocation {id} on node {claim.node_id}"
+        id: f"to {use} by " + (named_words(claim) if claim.holder else f"allocation {id} on node {claim.node_id}")
         for use, claims in uses
         for id, claim in claims.items()
     }

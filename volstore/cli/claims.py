@@ -1,5 +1,5 @@
-"""`volstore volume claim`, `release` and `detach`, which do by hand what a scheduler does, and the table of a volume's
-claims."""
+"""`volstore volume claim`, `release` and `detach`, which do by hand what a scheduler or a program does, and the table
+of a volume's claims."""
 
 from __future__ import annotations
 
@@ -18,22 +18,26 @@ _MODES = ("read", "write", "release")
 _STATES = ("taken", "node detached", "controller detached", "ready to free", "being unmounted")
 
 _VOLUME = click.argument("volume_id", metavar="VOLUME", shell_complete=complete_volume)
-_ALLOCATION = click.argument("allocation_id", metavar="ALLOCATION")
 
 
 @click.command(
     cls=SingleDash,
-    short_help="Claim a volume for an allocation.",
-    examples=["volstore volume claim --mode=write db1 a8198d79"],
+    short_help="Claim a volume for a holder or an allocation.",
+    examples=[
+        "volstore volume claim --mode=write --holder=billing db1",
+        "volstore volume claim --mode=write db1 a8198d79",
+    ],
 )
 @_VOLUME
-@_ALLOCATION
+@click.argument("allocation_id", metavar="[ALLOCATION]", required=False)
+@click.option("--holder", metavar="NAME", help="Claim under this name, in place of an allocation.")
+@click.option("--take-over", is_flag=True, help="Replace this holder's earlier claims on the volume.")
 @click.option(
     "--mode",
     type=click.Choice(["read", "write"]),
     default="read",
     show_default=True,
-    help="How the allocation uses it.",
+    help="How the volume is used.",
 )
 @click.option("--access-mode", metavar="MODE", default="", help="Which of the volume's access modes it is used in.")
 @click.option("--attachment-mode", metavar="MODE", default="", help="file-system or block-device.")
@@ -42,42 +46,73 @@ _ALLOCATION = click.argument("allocation_id", metavar="ALLOCATION")
 def claim(
     client: SyncClient,
     volume_id: str,
-    allocation_id: str,
+    allocation_id: str | None,
+    holder: str | None,
+    take_over: bool,
     mode: str,
     access_mode: str,
     attachment_mode: str,
     as_json: bool,
 ) -> None:
-    """Claim VOLUME for ALLOCATION, which the scheduler must have reported: its ID, or the beginning of it.
+    """Claim VOLUME for a holder of any name, or for ALLOCATION, which the scheduler must have reported: its ID, or the
+    beginning of it.
 
-    This is for experiments and repairs: normally a node agent claims.
+    A holder's claim gets the ID HOLDER/NUMBER, and lasts until it is released. Claims for allocations are for
+    experiments and repairs: normally a node agent makes them.
     """
+    if (holder is None) == (allocation_id is None) or (take_over and holder is None):
+        raise click.UsageError("give either ALLOCATION or --holder; --take-over needs --holder")
     body = {"Mode": mode, "AccessMode": access_mode, "AttachmentMode": attachment_mode}
-    whole, answer = _put(client, volume_id, allocation_id, body, "claiming", partial(find_allocation, client))
+    if allocation_id is None:
+        with failing("claiming volume"):
+            answer = client.put(_path(volume_id), {**body, "Holder": holder, "TakeOver": take_over})
+        whom = f"as {holder}/{answer['Number']}"
+    else:
+        whole, answer = _put(client, volume_id, allocation_id, body, "claiming", partial(find_allocation, client))
+        whom = f"for allocation {whole}"
     if as_json:
         print_json(answer)
     else:
-        echo(f"Claimed volume {answer['ID']} for allocation {whole} ({mode})")
+        echo(f"Claimed volume {answer['ID']} {whom} ({mode})")
 
 
 @click.command(
-    cls=SingleDash, short_help="Release an allocation's claim.", examples=["volstore volume release db1 a8198d79"]
+    cls=SingleDash,
+    short_help="Release a claim, or take it away.",
+    examples=["volstore volume release db1 a8198d79", "volstore volume release --force db1 billing/7"],
 )
 @_VOLUME
-@_ALLOCATION
+@click.argument("allocation_id", metavar="CLAIM")
+@click.option("--force", is_flag=True, help="Take a holder's claim away, also if another token has made it.")
 @click.option("--json", "as_json", is_flag=True, help="Print the answer as JSON.")
 @connected
-def release(client: SyncClient, volume_id: str, allocation_id: str, as_json: bool) -> None:
-    """Release the claim of ALLOCATION on VOLUME. The allocation may be gone already. Without a claim, this warns.
+def release(client: SyncClient, volume_id: str, allocation_id: str, force: bool, as_json: bool) -> None:
+    """Release a claim on VOLUME. CLAIM is a holder's HOLDER/NUMBER, or the ID of an allocation, which may be gone
+    already. If an allocation has no claim, this only warns.
 
-    Make sure that it has unmounted the volume: the next claimant may mount it at once.
+    Make sure that the volume isn't used any more: the next claimant may mount it at once.
     """
-    find = partial(_claimant, client, volume_id, "AllocationID", "allocations")
-    whole, answer = _put(client, volume_id, allocation_id, {"Mode": "release"}, "releasing", find)
+    holder, slash, number = allocation_id.partition("/")
+    if slash or force:
+        if not (number.isascii() and number.isdecimal() and len(number) < 20):
+            raise click.UsageError("a holder's claim is given as HOLDER/NUMBER, as volstore volume status shows it")
+        body = {"Mode": "release", "Holder": holder, "Number": int(number), "Force": force}
+        with failing("releasing volume"):
+            whom, answer = f"the claim {allocation_id}", client.put(_path(volume_id), body)
+    else:
+        find = partial(_claimant, client, volume_id, "AllocationID", "allocations")
+        whole, answer = _put(client, volume_id, allocation_id, {"Mode": "release"}, "releasing", find)
+        whom = f"allocation {whole}"
     if as_json:
         print_json(answer)
     else:
-        echo(f"Volume {answer['ID']} is free of allocation {whole}")
+        echo(f"Volume {answer['ID']} is free of {whom}")
+
+
+def _path(volume_id: str) -> str:
+    if not volume_id:
+        raise click.UsageError("VOLUME is an ID, not empty")
+    return f"/v1/volume/csi/{segment(volume_id)}/claim"
 
 
 def _put(
@@ -91,7 +126,7 @@ def _put(
     """Send a claim or a release. Returns the allocation's whole ID, and the answer."""
     if not volume_id or not allocation_id:
         raise click.UsageError("VOLUME and ALLOCATION are IDs, not empty")
-    path = f"/v1/volume/csi/{segment(volume_id)}/claim"
+    path = _path(volume_id)
     with failing(f"{doing} volume"):
         return with_whole_id(
             allocation_id, lambda whole: (whole, client.put(path, {**body, "AllocationID": whole})), find
@@ -145,7 +180,7 @@ def show_claims(item: dict[str, Any], *, verbose: bool) -> None:
     width = None if verbose else 8
     rows = [
         [
-            claim.get("AllocationID", "")[:width],
+            claim.get("AllocationID", "")[: None if claim.get("Holder") else width],
             claim.get("NodeID", "")[:width],
             _word(_MODES, claim.get("Mode")),
             _word(_STATES, claim.get("State")),

@@ -257,6 +257,7 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
     OfCluster("ancestors", WORLD),
     OfCluster("boots", WORLD),
     OfCluster("conditions", WORLD),
+    OfCluster("claim_number", WORLD),
     OfCluster("deleted_disks", WORLD),
     OfCluster("deleted_snaps", WORLD),
     OfCluster("departures", WORLD),

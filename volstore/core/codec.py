@@ -20,6 +20,7 @@ import volstore.core.attachments.commands
 import volstore.core.backups.commands
 import volstore.core.claims.allocation_commands
 import volstore.core.claims.commands
+import volstore.core.claims.named
 import volstore.core.classes.commands
 import volstore.core.cluster_commands
 import volstore.core.facts.commands

@@ -18,7 +18,7 @@ from volstore.core.attachments.tables import Attachments
 from volstore.core.backups.rows import Ancestor, CopysPause, RestorePause
 from volstore.core.backups.upload import Upload
 from volstore.core.claims.counts import Job
-from volstore.core.claims.rows import Allocation
+from volstore.core.claims.rows import Allocation, LastNumber
 from volstore.core.claims.tables import Allocations
 from volstore.core.classes.rows import CLASS, GuardedClass, PausingClass, VolumeClass
 from volstore.core.events import Event, PluginChanged, Restored, VolumeChanged
@@ -141,6 +141,7 @@ class State:
         self.replicas = Replicas()
         self.notifications = Notifications()
         self.boots: Table[str, NodeBoots] = Table("boots", NodeBoots, lambda row: row.node_id)
+        self.last_claim_number: Table[str, LastNumber] = Table("claim_number", LastNumber, lambda row: "")
         self.namespace_rows.put(Namespace(name=DEFAULT_NAMESPACE, create_index=1, modify_index=1))
 
     def _stored(self) -> Iterator[Stored]:
@@ -180,6 +181,7 @@ class State:
         yield from self.replicas.stored()
         yield from self.notifications.stored()
         yield Stored(self.boots, self.boots.load, bool(self.boots))
+        yield Stored(self.last_claim_number, self.last_claim_number.load, bool(self.last_claim_number))
 
     def _tables(self) -> list[Framed]:
         """The tables that are part of snapshots and digests now."""

@@ -14,6 +14,7 @@ from functools import partial
 
 from volstore.common.text import command_line, shortened
 from volstore.core.attachments.rows import HostClaim
+from volstore.core.claims.holders import claims_of, holders, named_words
 from volstore.core.claims.rows import Allocation, Claim
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.nodes.rows import Node
@@ -21,7 +22,7 @@ from volstore.core.rules import id_refusal
 from volstore.core.standbys.rows import Standby
 from volstore.core.standbys.states import service_command
 from volstore.core.state import State
-from volstore.core.volumes.rows import Topology
+from volstore.core.volumes.rows import Topology, Volume
 from volstore.protocol import phrases
 from volstore.protocol.volume_users import SERVICE, UNKNOWN, User, listed, users_in_words, users_of
 
@@ -179,8 +180,8 @@ def for_people(state: State, text: str, namespace: str = "") -> str:
         return f"{doing} node {found[1]}"
 
     def has(found: re.Match[str]) -> str:
-        holders = map(state.allocation, found[2].split(", "))
-        stop = all(allocation is not None and allocation.desired_status == "stop" for allocation in holders)
+        allocations = map(state.allocation, found[2].split(", "))
+        stop = all(allocation is not None and allocation.desired_status == "stop" for allocation in allocations)
         return f"node {found[1]} is about to release it for allocation {found[2]}" if stop else found[0]
 
     # Users' names and paths are set aside and put in last, so that none of the patterns can change them.
@@ -319,6 +320,14 @@ def users_behind(state: State, claim: Claim | HostClaim) -> list[User]:
     return users_of(claim.allocation_id, claim.job_id, allocation.stub if allocation is not None else None)
 
 
+def named_obstacle(state: State, volumes: Iterable[Volume], place: str) -> str:
+    """If the `place` that is in a service's way is a named claim on one of its volumes, say so. Return "" otherwise."""
+    for volume in volumes:
+        if held := [claim for claim in claims_of(volume, place) if claim.holder]:
+            return f"volume {volume.id} is claimed by {holders(state, volume, held)}"
+    return ""
+
+
 def host_name(state: State, node_id: str) -> str:
     """Return the node's name. A node that was removed is named by the beginning of its ID."""
     node = state.node(node_id)
@@ -328,6 +337,8 @@ def host_name(state: State, node_id: str) -> str:
 def holder_words(state: State, claim: Claim | HostClaim, node_id: str, users: Sequence[User] | None = None) -> str:
     """Say who is behind a claim, as in "container pg on db-a", or "job web on db-a" under a scheduler. Give `users` to
     name others than the claim's present users."""
+    if isinstance(claim, Claim) and claim.holder:
+        return named_words(claim)
     users = users_behind(state, claim) if users is None else users
     scheduled = f"job {claim.job_id}" if claim.job_id else f"allocation {claim.allocation_id[:8]}"
     return f"{users_in_words(users) or scheduled} on {host_name(state, node_id)}"

@@ -31,15 +31,17 @@ NODE_CLOSED = "node-closed"
 """409: The node is drained or fenced, and takes no volume until an operator ends that."""
 NEVER = "never"
 """409: Waiting can't help: the volume doesn't allow the requested mode, is out of the node's reach, or needs a fence
-device that the node lacks."""
+device that the node lacks. Or the claim names a holder, and the volume is for node agents."""
 
 # The following codes belong to other refusals.
 
 NO_VOLUME = "no-volume"
 """404: The volume to claim isn't registered."""
 NO_CLAIM = "no-claim"
-"""404: There is no claim to release or to detach. If a release is sent again after it has worked, the answer is 200,
-and also has this code."""
+"""404: There is no claim to release or to detach. If an allocation's release is sent again after it has worked, the
+answer is 200, and also has this code."""
+NOT_YOURS = "not-yours"
+"""409: Another token has made the named claim, so a release needs `Force`."""
 NO_PLUGIN = "no-plugin"
 """400: The volume's plugin is neither registered nor reported by a node."""
 NODE_UNREPORTED = "node-unreported"

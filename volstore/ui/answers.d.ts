@@ -211,8 +211,10 @@ export interface ClaimHolderView {
 
 export interface ClaimView {
   AllocationID: string
+  Holder?: string
   Mode: number
   NodeID: string
+  Number?: number
   State: number
 }
 

@@ -39,6 +39,7 @@ from volstore.core.claims.commands import (
     SweepClaims,
     SweepClaimsOfGoneAllocations,
 )
+from volstore.core.claims.named import ClaimByName, ReleaseByName
 from volstore.core.classes.commands import DeleteClass, PutClass, PutGuardedClass, PutPausingClass
 from volstore.core.classes.rows import GuardedClass, PausingClass, VolumeClass
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
@@ -292,6 +293,9 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (ClaimVolumeV3("other", "v", "a1", 0), {"n1"}),
     (ReleaseClaim("default", "v", "vanished", 3, node_id="n1"), {"write", "n1"}),
     (ReleaseClaim("default", "v", "vanished", 3), {"write"}),
+    (ClaimByName("default", "v", "web", 1), {"write"}),
+    (ClaimByName("other", "v", "web", 1), set()),
+    (ReleaseByName("default", "v", "web", 1, force=True), {"write"}),
     (DetachVolume("default", "v", "n1"), {"write", "n1"}),
     (ReportConditions("n1", ()), {"n1"}),
     (JoinQueue("other", "v", "n1", "boot", "run"), set()),

@@ -81,7 +81,7 @@ ADMITTED = [
     (NODES | {"node write"}, "reportAllocation reportAllocations setNodeStatus"),
     (NODES | READS, "readVolume readVolumeDisk"),
     (NODES | REGISTERS, "createVolume createAtFirstUse"),
-    (NODES | CLAIMS, "claimVolume"),
+    (NODES | MOUNTS, "claimVolume"),
     (NODES | USES_VOLUMES, "listClasses readClass"),
     (CALLERS - {"unknown"}, "reportNode"),  # The body may have the node's secret.
     ({"node write"}, "drainNode setNodeEligibility"),

@@ -11,7 +11,7 @@ from operator import methodcaller
 from typing import Any, TypedDict
 
 from volstore.bexpr import schema as filter_schema
-from volstore.core.claims.rows import Allocation
+from volstore.core.claims.rows import Allocation, Claim
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 
 
@@ -110,6 +110,22 @@ def stub_of(allocation: Allocation) -> dict[str, Any]:
         "ModifyIndex": allocation.modify_index,
         "Namespace": allocation.namespace or DEFAULT_NAMESPACE,
     }
+
+
+def stand_in(claim: Claim) -> Allocation:
+    """Make up an allocation for a named claim, because `nomad volume status` shows a volume's allocations and not its
+    claims. That command cuts the ID short, so the task group has the holder's name."""
+    stub = {
+        "ClientStatus": "running",
+        "CreateTime": claim.taken_at,
+        "DesiredStatus": "run",
+        "JobID": claim.holder,
+        "ModifyTime": claim.taken_at,
+        "Name": claim.holder,
+        "NodeID": "",
+        "TaskGroup": claim.holder,
+    }
+    return Allocation(id=claim.allocation_id, namespace=claim.namespace, stub=stub)
 
 
 def _allocation_schema() -> filter_schema.Record:

@@ -1,4 +1,5 @@
-"""The endpoints by which an allocation claims and releases a volume, and by which a volume is detached from a node.
+"""The endpoints by which an allocation or a holder claims and releases a volume, and by which a volume is detached
+from a node.
 
 A claim with `wait` is answered only once its volume is attached to the allocation's node.
 """
@@ -20,12 +21,14 @@ from volstore.api.volume_backups.yielding import make_way
 from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.views import ClaimedVolumeView, Sees, claimed_volume_view, nobody
 from volstore.api.volumes.watch import work_of
-from volstore.core.acl.callers import MOUNT, Rights, sees_allocation
+from volstore.core.acl.callers import MOUNT, Rights, may_mount, sees_allocation
 from volstore.core.attachments.rows import ATTACHED, Attachment
 from volstore.core.backups.restored import waits
 from volstore.core.claims import commands as claim_commands
+from volstore.core.claims import named
+from volstore.core.claims.holders import claims_of
 from volstore.core.claims.reasons import reason_of_conflict
-from volstore.core.claims.rows import READ, READY_TO_FREE, RELEASE, TAKEN
+from volstore.core.claims.rows import READ, READY_TO_FREE, RELEASE, TAKEN, named_id
 from volstore.core.commands import Command, may
 from volstore.core.rules import Refusal
 from volstore.core.state import State
@@ -105,7 +108,8 @@ class ModeSchema:
 
 class ClaimRequest(Struct, frozen=True):
     """The body of a claim or release. `mode` is None if it wasn't given. `access_mode` and `attachment_mode` say how
-    the caller wants to use the volume. `ClaimVolume` explains `share` and `resume`."""
+    the caller wants to use the volume. `ClaimVolume` explains `share` and `resume`. `holder` is None unless the claim
+    is a named one, and core/claims/named.py explains `number` and `take_over`."""
 
     allocation_id: str = ""
     node_id: str = ""
@@ -117,13 +121,16 @@ class ClaimRequest(Struct, frozen=True):
     attachment_mode: str = ""
     share: bool = False
     resume: bool = False
+    holder: str | None = None
+    number: int = 0
+    take_over: bool = False
 
 
 class _RequestSchema(http.Object[ClaimRequest]):
     __slots__ = ()
 
     def schema(self) -> dict[str, Any]:
-        return {**http.Object.schema(self), "type": "object", "required": ["AllocationID", "Mode"]}
+        return {**http.Object.schema(self), "type": "object", "required": ["Mode"]}
 
 
 REQUEST = _RequestSchema(
@@ -139,6 +146,9 @@ REQUEST = _RequestSchema(
         "AttachmentMode": ("attachment_mode", NAME),
         "Share": ("share", http.Boolean()),
         "Resume": ("resume", http.Boolean()),
+        "Holder": ("holder", http.Nullable(IDENTIFIER)),
+        "Number": ("number", http.Integer(minimum=0, maximum=2**63 - 1)),
+        "TakeOver": ("take_over", http.Boolean()),
     },
 )
 
@@ -149,7 +159,11 @@ async def _claim(call: http.Call) -> http.Reply:
     blocks = call.query.given("wait")
     with call.service.waiters.one(call.caller.name(call.service.registry.state)) if blocks else nullcontext():
         asked = http.read_json(call.body, REQUEST)
-        command = _claim_or_release(call, asked)
+        if asked.mode is None:
+            raise ApiError(400, f"validation: missing claim mode, one of: {', '.join(MODES)}")
+        if asked.holder is not None:
+            return await _by_name(call, _named_command(call, asked, asked.holder, asked.mode))
+        command = _claim_or_release(call, asked, asked.mode)
         is_repeated = http.repeats(call)
         try:
             done = await _commit_repeatable(call, command, _foreseen, _is_part_of_an_id, forgives=asked.force is None)
@@ -161,15 +175,64 @@ async def _claim(call: http.Call) -> http.Reply:
             raise
         if blocks and isinstance(command, claim_commands.ClaimVolume):
             await _until_attached(call, command)
-    found_no_claim, volume = bool(call.remarks), call.service.registry.state.volume(command.namespace, command.id)
-    if volume is None:
-        # Programs read the volume's fields from this answer, so the fields are there, but empty.
-        call.remarks.append("this request has taken effect, but the volume has been removed since")
-        volume = Volume(command.id, namespace=command.namespace)
-    reply = done.reply(_claimed(call, command, volume))
+    found_no_claim = bool(call.remarks)
+    reply = done.reply(_claimed(call, command, _volume_afterwards(call, command.namespace, command.id)))
     if found_no_claim:
         reply.headers = {**reply.headers, REASON_HEADER: NO_CLAIM}
     return reply
+
+
+def _volume_afterwards(call: http.Call, namespace: str, id: str) -> Volume:
+    if (volume := call.service.registry.state.volume(namespace, id)) is not None:
+        return volume
+    # Programs read the volume's fields from the answer, so the fields are there, but empty.
+    call.remarks.append("this request has taken effect, but the volume has been removed since")
+    return Volume(id, namespace=namespace)
+
+
+def _named_command(
+    call: http.Call, asked: ClaimRequest, holder: str, mode: int
+) -> named.ClaimByName | named.ReleaseByName:
+    """Refuse every field that would be ignored, because its sender expects something that won't happen."""
+    namespace, id = call.query.namespace, call.path_id(MISSING_ID)
+    if asked.allocation_id or asked.node_id or asked.path or asked.state or asked.share or asked.resume:
+        raise ApiError(400, "validation: Holder doesn't go with AllocationID, NodeID, Path, State, Share or Resume")
+    if call.query.given("wait"):
+        raise ApiError(400, "validation: wait is for a node agent's attach: a named claim is answered at once")
+    if mode != RELEASE:
+        if asked.number or asked.force:
+            raise ApiError(400, "validation: Number and Force are for a release: to replace a claim, send TakeOver")
+        return named.ClaimByName(namespace, id, holder, mode, asked.access_mode, asked.attachment_mode, asked.take_over)
+    if not asked.number:
+        raise ApiError(400, "validation: missing Number: a release gives the number that its claim was answered with")
+    if asked.take_over:
+        raise ApiError(400, "validation: TakeOver is for a claim: to take a claim away, release it with Force")
+    return named.ReleaseByName(namespace, id, holder, asked.number, bool(asked.force))
+
+
+async def _by_name(call: http.Call, command: named.ClaimByName | named.ReleaseByName) -> http.Reply:
+    """Make or end a named claim. A release that finds no claim gets 404, from which a holder learns that its claim was
+    taken away. The secrets need the same rights as in an allocation's claim, which are more than this claim needs."""
+    try:
+        done = await http.commit(call, command)
+    except http.Refused as refused:
+        if refused.status == 409:
+            refused.reason = reason_in(409, refused.reason, refused.text) or NOT_YET
+        raise
+    state, volume = call.service.registry.state, _volume_afterwards(call, command.namespace, command.id)
+    number = named.number_in(done.outcome) if isinstance(command, named.ClaimByName) else command.number
+    id = named_id(command.holder, number)
+    is_held = bool(claims_of(volume, id))
+    try:
+        shows_secrets = is_held and may_mount(call.caller.rights(state), command.namespace)
+    except http.Denied:  # The token was removed after the claim was granted.
+        shows_secrets = False
+    view = claimed_volume_view(state, volume, state.plugin_row(volume.plugin_id), id, nobody, held=shows_secrets)
+    if isinstance(command, named.ClaimByName):
+        view.number = number
+        if not is_held:
+            call.remarks.append(f"this request has taken effect, but the claim {id} has ended since")
+    return done.reply(http.Json(encode(view)))
 
 
 async def _commit_repeatable[C: Command](
@@ -215,13 +278,15 @@ async def _commit_repeatable[C: Command](
         return http.Committed(command, Outcome(refused.index))
 
 
-def _claim_or_release(call: http.Call, asked: ClaimRequest) -> claim_commands.ClaimVolume | claim_commands.ReleaseClaim:
-    if asked.mode is None:
-        raise ApiError(400, f"validation: missing claim mode, one of: {', '.join(MODES)}")
+def _claim_or_release(
+    call: http.Call, asked: ClaimRequest, mode: int
+) -> claim_commands.ClaimVolume | claim_commands.ReleaseClaim:
+    if asked.number or asked.take_over:
+        raise ApiError(400, "validation: missing Holder: Number and TakeOver are for named claims")
     namespace, id, state = call.query.namespace, call.path_id(MISSING_ID), asked.state
     # This is parsed first, so that a request with a malformed `wait` claims nothing.
     wait = call.query.wait if call.query.given("wait") else None
-    if asked.mode == RELEASE:
+    if mode == RELEASE:
         if wait is not None:
             raise ApiError(400, "validation: wait is for claims to read or write: a release is answered at once")
         state = READY_TO_FREE if state is None else state
@@ -232,7 +297,7 @@ def _claim_or_release(call: http.Call, asked: ClaimRequest) -> claim_commands.Cl
         namespace,
         id,
         asked.allocation_id,
-        asked.mode,
+        mode,
         asked.node_id,
         asked.path,
         asked.access_mode,
@@ -321,17 +386,18 @@ def _is_name_or_part_of_an_id(state: State, command: claim_commands.DetachVolume
 
 
 def _may_claim(call: http.Call, state: State, rights: Rights) -> bool:
-    if rights.node_secret_hash:
-        return True
-    return rights.acl.allows(MOUNT, call.query.namespace) and rights.acl.allows_area("plugin", "read")
+    return bool(rights.node_secret_hash) or rights.acl.allows(MOUNT, call.query.namespace)
 
 
 CLAIM = http.Write(
     route="PUT /v1/volume/csi/{id}/claim",
     name="claimVolume",
     before_body=_may_claim,
-    denial='csi-mount-volume in {namespace} with plugin { policy = "read" }, or the secret of the node',
-    summary="Claim a volume for an allocation, or release it",
+    denial=(
+        'csi-mount-volume in {namespace}. For an allocation, that right with plugin { policy = "read" }, or the secret '
+        "of the node"
+    ),
+    summary="Claim a volume for an allocation or a holder, or release it",
     answer=ClaimedVolumeView,
     parameters=(http.NAMESPACE, http.WAIT),
     statuses=(404,),

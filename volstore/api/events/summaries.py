@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 
 from volstore.common.text import shortened
+from volstore.core.claims.holders import named_words
 from volstore.core.claims.rows import CONTROLLER_DETACHED, NODE_DETACHED, READY_TO_FREE, UNPUBLISHING, Claim
 from volstore.core.events import PluginChanged, VolumeChanged
 from volstore.core.history import changes as history_changes
@@ -98,12 +99,17 @@ def claim_words(state: State | None, id: str, old: Claims, new: Claims, users: S
         use = "write" if new[1] is not None else "read"
         again = " again" if before == held else ""
         return f"claimed{again} to {use} by {_claimant(state, held, users)}"
-    return f"released by {_claimant(state, before, users)}" if before is not None else f"released by alloc {id[:8]}"
+    if before is None:
+        return f"released by alloc {id[:8]}"
+    # Only the history knows whether a named claim was released or taken away.
+    return f"{'no longer claimed' if before.holder else 'released'} by {_claimant(state, before, users)}"
 
 
 def _claimant(state: State | None, claim: Claim, users: Sequence[User] | None) -> str:
     """Name who is behind a claim. A scheduler's allocation is named by its ID, by which the scheduler's operator can
     look it up."""
+    if claim.holder:
+        return named_words(claim)
     if state is not None and (users := users_behind(state, claim) if users is None else users):
         return holder_words(state, claim, claim.node_id, users)
     return f"alloc {claim.allocation_id[:8]}" + (f" (job {claim.job_id})" if claim.job_id else "")
@@ -257,7 +263,11 @@ def change_words(change: history_changes.Change, state: State | None = None) -> 
     said = []
     for claims in change.claims[:SHOWN]:
         users = None if state is None else _users_then(state, change, _claim_in(claims))
-        said.append(claim_words(state, claims.allocation_id, claims.old, claims.new, users))
+        if (claim := _claim_in(claims)).holder and not any(claims.new):
+            how = "taken away from" if change.cause == history_changes.TAKEN_AWAY else "released by"
+            said.append(f"{how} {named_words(claim)}")
+        else:
+            said.append(claim_words(state, claims.allocation_id, claims.old, claims.new, users))
     if len(change.claims) > SHOWN:
         said.append(f"{len(change.claims) - SHOWN} claims more")
     untold = (

@@ -161,7 +161,7 @@ def _rows(state: State, query: VolumeQuery, after: Key | None, visible: tuple[st
 
 def _view(state: State, acl: Acl, volume: Volume) -> ExternalVolumeView:
     published = []
-    for node_id in state.claimed_nodes(volume):
+    for node_id in filter(None, state.claimed_nodes(volume)):  # A named claim has no node.
         node = state.node(node_id)
         seen = None if node is None else node.node_plugins.get(volume.plugin_id)
         published.append((seen.node_info.id if seen is not None and seen.node_info is not None else "") or node_id)

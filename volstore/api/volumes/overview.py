@@ -111,8 +111,8 @@ class UserView(View):
 
 class ClaimHolderView(View):
     """Who is behind one claim. `Words` says that for people, as in "container pg on db-a". `Users` is empty for the
-    allocation of a scheduler. `Leaving` says that the claim is released, but that its node may still have the
-    volume."""
+    allocation of a scheduler, and for a named claim, which also has no node. `Leaving` says that the claim is released,
+    but that its node may still have the volume."""
 
     allocation_id: str
     leaving: bool
@@ -276,7 +276,7 @@ def _of_volume(call: http.Call, key: Key, state: State) -> VolumeOverviewView:
             allocation_id=holder.claim.allocation_id,
             leaving=holder.leaving,
             node_id=holder.node_id,
-            node_name=host_name(state, holder.node_id),
+            node_name=holder.node_id and host_name(state, holder.node_id),
             users=[UserView(user.kind, user.name, user.path) for user in users_behind(state, holder.claim)],
             words=holder_words(state, holder.claim, holder.node_id),
             writes=holder.claim.mode == WRITE,

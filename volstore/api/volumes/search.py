@@ -304,7 +304,7 @@ class FindVolumes:
         for volume in page:
             holders, overview = None, None
             if readable is None or volume.namespace in readable:
-                nodes = sorted(claimed_nodes(volume))[:MOST_NODES]
+                nodes = sorted(claimed_nodes(volume) - {""})[:MOST_NODES]  # A named claim has no node.
                 holders = [HolderView(id, row.name if names and (row := state.node(id)) else "") for id in nodes]
                 overview = overview_of(state, self._board, self._stored, volume)
             volumes.append(_found(volume, plugins.get(volume.plugin_id), holders, overview))

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import asdict, astuple, replace
 
-from volstore.api.claims.allocation_views import stub_of
+from volstore.api.claims.allocation_views import stand_in, stub_of
 from volstore.api.common import large_views
 from volstore.api.common.paging import in_order, itself, picked
 from volstore.api.common.views import ZERO_TIME, View, encode
@@ -21,6 +21,7 @@ from volstore.core.nodes.rows import Plugin, shows_controller
 from volstore.core.state import State
 from volstore.core.store.interning import remembering
 from volstore.core.volumes import rows as volume_rows
+from volstore.http.toolkit import next_slice
 
 
 class CapabilityView(View):
@@ -33,10 +34,15 @@ class TopologyRequestView(View):
     required: list[TopologyView] | None
 
 
-class ClaimView(View):
+class ClaimView(View, kw_only=True):
+    """A claim. Only a named claim has `Holder` and `Number`. It has no node, and its `AllocationID` is those two with a
+    slash between them."""
+
     allocation_id: str
+    holder: str | msgspec.UnsetType = msgspec.UNSET
     mode: int
     node_id: str
+    number: int | msgspec.UnsetType = msgspec.UNSET
     state: int
 
 
@@ -129,6 +135,8 @@ class ClaimedVolumeView(VolumeView):
     secrets: dict[str, str] | None  # type: ignore[assignment]  # a reader has none
     publish_context: dict[str, str] | msgspec.UnsetType = msgspec.UNSET
     """This is set only in the answer to a claim with `wait`."""
+    number: int | msgspec.UnsetType = msgspec.UNSET
+    """This is set only in the answer to a named claim."""
 
 
 class VolumeAttachmentView(View):
@@ -274,7 +282,17 @@ def attachment_views(state: State, volume: volume_rows.Volume) -> list[VolumeAtt
 def _claimants(state: State, volume: volume_rows.Volume, sees: Sees) -> list[dict[str, Any]]:
     """List the allocations that have claims on the volume, beginning with the readers."""
     ids = [*sorted(volume.read_claims), *sorted(volume.write_claims.keys() - volume.read_claims.keys())]
-    return [stub_of(found) for id in ids if (found := state.allocation(id)) is not None and sees(found)]
+    return [stub_of(found) for id in ids if (found := _claimant(state, volume, id)) and _is_shown(sees, found)]
+
+
+def _claimant(state: State, volume: volume_rows.Volume, id: str) -> Allocation | None:
+    claim = volume.write_claims.get(id) or volume.read_claims[id]
+    return stand_in(claim) if claim.holder else state.allocation(id)
+
+
+def _is_shown(sees: Sees, allocation: Allocation) -> bool:
+    """The stand-in of a named claim, which has no node, needs no right to read jobs."""
+    return not allocation.node_id or sees(allocation)
 
 
 @lru_cache(maxsize=64)
@@ -347,7 +365,12 @@ def _topologies(topologies: tuple[volume_rows.Topology, ...]) -> list[TopologyVi
 def claim_views(claims: dict[str, Claim]) -> dict[str, ClaimView]:
     return {
         allocation_id: ClaimView(
-            allocation_id=claim.allocation_id, mode=claim.mode, node_id=claim.node_id, state=claim.state
+            allocation_id=claim.allocation_id,
+            holder=claim.holder or msgspec.UNSET,
+            mode=claim.mode,
+            node_id=claim.node_id,
+            number=claim.number or msgspec.UNSET,
+            state=claim.state,
         )
         for allocation_id, claim in claims.items()
     }
@@ -380,9 +403,11 @@ def crowded_view(state: State, volume: volume_rows.Volume, sees: Sees) -> large_
     found = list(filter(None, map(state.allocation, ids)))
 
     async def render() -> bytes:
-        allocations = await in_order(
-            await picked(found, sees), lambda allocation: (allocation.id not in volume.read_claims, allocation.id)
-        )
+        shown = await picked(found, sees)
+        for claims in _portions([*volume.read_claims.values(), *volume.write_claims.values()]):
+            shown += [stand_in(claim) for claim in claims if claim.holder]
+            await next_slice()
+        allocations = await in_order(shown, lambda allocation: (allocation.id not in volume.read_claims, allocation.id))
         parts = _claim_parts(volume, *[await in_order(list(claims), itself) for claims in _kinds(volume)])
         return await large_views.encoded(
             view, allocations=large_views.stubs(allocations), attachments=_portions(attachments), **parts

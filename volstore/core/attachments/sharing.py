@@ -69,7 +69,7 @@ def _second_writer_refusal(state: State, volume: Volume, node_id: str, mode: int
         if attachment.node_id != node_id and one_writer.may_still_write(state, attachment):
             return Refusal(409, f"{text}, and {words(attachment)}", refusals.TAKEN)
     for alias in (volume, *state.sharing_disk_in_use(volume)):
-        if others := sorted({claim.node_id for claim in alias.write_claims.values()} - {node_id}):
+        if others := sorted({claim.place for claim in alias.write_claims.values()} - {node_id}):
             return Refusal(409, f"{text}, and node {others[0]} has it", refusals.TAKEN)
     return None
 

@@ -21,6 +21,7 @@ from volstore.core.acl.tables import ANONYMOUS, Access
 from volstore.core.attachments import fences
 from volstore.core.backups import declared, inheriting, pause, recovery
 from volstore.core.backups.access import RestoredAccess
+from volstore.core.claims import numbers
 from volstore.core.events import Restored
 from volstore.core.failover.hosts import keep_at_restore
 from volstore.core.failover.rows import FailoverPause
@@ -136,6 +137,7 @@ def restore(state: State, backup: State, *, keep_access: bool, foreign: bool, ho
         after = state
         _change_in_place(state, backup, access, news=news, foreign=foreign, hosts_checked=hosts_checked)
     after.notifications = state.notifications.after_restore(backup.notifications)
+    numbers.keep_highest(after, state, backup)
     safeguards.protect_again(after, protected)
     if state.has(levels.RESTORES_LEAVE_MACHINES) or after is state or knows_the_world(after):
         recovery.note_ancestors(after, ancestors)

@@ -57,7 +57,7 @@ def check_modes(
     """
     if command.mode == RELEASE:
         return Refusal(400, "validation: a claim is taken to read (0) or to write (1)")
-    refusal = rules.claim_form_refusal(command) or _modes_refusal(wanted) or _path_refusal(path)
+    refusal = rules.claim_form_refusal(command) or modes_refusal(wanted) or _path_refusal(path)
     if refusal is not None:
         return refusal
     volume = state.volume(command.namespace, command.id)
@@ -69,7 +69,7 @@ def check_modes(
     refusal = rules.node_refusal(command, allocation.node_id) or rules.terminal_refusal(allocation)
     if refusal is not None:
         return refusal
-    used = _mode_of_use(state, volume, command, wanted, keeps_modes=keeps_modes, share=share)
+    used = mode_of_use(state, volume, command, wanted, keeps_modes=keeps_modes, share=share)
     if isinstance(used, Refusal):
         return used
     volume = in_mode(volume, used)
@@ -114,7 +114,7 @@ def with_own_modes(state: State, volume: Volume) -> Volume:
     return stated(volume, True, own_modes(state, volume), ()) if type(volume) is Volume else volume
 
 
-def _mode_of_use(
+def mode_of_use(
     state: State, volume: Volume, command: rules.ClaimRequest, wanted: Capability, *, keeps_modes: bool, share: bool
 ) -> Capability | Refusal:
     """Return the modes in which the volume is used with this claim, or the refusal. The claim must be well-formed."""
@@ -180,7 +180,7 @@ def _used_otherwise(state: State, volume: Volume, used: Capability, wanted: Capa
     )
 
 
-def _modes_refusal(wanted: Capability) -> Refusal | None:
+def modes_refusal(wanted: Capability) -> Refusal | None:
     for kind, mode, known in (
         ("access", wanted.access_mode, ACCESS_MODES_TODAY[:-1]),
         ("attachment", wanted.attachment_mode, ATTACHMENT_MODES),

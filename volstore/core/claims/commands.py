@@ -92,22 +92,30 @@ def _nodes_of_claim(state: State, command: ClaimRequest | ClaimVolume | ReleaseC
     return found
 
 
-def _claim_cost(state: State, command: ClaimVolume | ReleaseClaim, most: int) -> int:
+def claim_cost(state: State, namespace: str, id: str) -> int:
     """When many allocations claim one volume in a row, its row is encoded once for all of them. Each further claim is
     then cheap."""
-    is_cheap = state.volume_waits_for_encoding(command.namespace, command.id)
-    return LEAST_REWRITTEN if is_cheap else volume_cost(state, command.namespace, command.id)
+    return LEAST_REWRITTEN if state.volume_waits_for_encoding(namespace, id) else volume_cost(state, namespace, id)
+
+
+def _claim_cost(state: State, command: ClaimVolume | ReleaseClaim, most: int) -> int:
+    return claim_cost(state, command.namespace, command.id)
+
+
+def room_refusal(state: State, namespace: str, most_bytes: int) -> Refusal | None:
+    """Refuse a further claim in a full namespace."""
+    most_bytes *= WITH_CLAIMS
+    is_full = state.volume_sizes.of(namespace) >= most_bytes
+    return namespace_full(namespace, "volumes and claims", most_bytes) if is_full else None
 
 
 def _claim_quota(state: State, command: ClaimVolume, most_bytes: int) -> Refusal | None:
-    most_bytes *= WITH_CLAIMS
-    if state.volume_sizes.of(command.namespace) >= most_bytes:
-        refusal = namespace_full(command.namespace, "volumes and claims", most_bytes)
-    elif len(state.keys_claimed_by(command.allocation_id)) >= quota.VOLUMES_OF_ONE:
+    refusal = room_refusal(state, command.namespace, most_bytes)
+    if refusal is None and len(state.keys_claimed_by(command.allocation_id)) >= quota.VOLUMES_OF_ONE:
         refusal = Refusal(
             413, f"validation: an allocation may claim {quota.VOLUMES_OF_ONE} volumes: release some first"
         )
-    else:
+    if refusal is None:
         return None
     row = state.volume(command.namespace, command.id)
     return None if row is None or is_held(row, command) else refusal
@@ -339,6 +347,7 @@ def _free_claims(state: State, command: SweepClaimsOfGoneAllocations) -> Refusal
         gone = state.node(key.node_id) is None
         if any(
             claim.node_id == key.node_id
+            and not claim.holder
             and (state.allocation(claim.allocation_id) is None or (gone and not is_alive(state, claim)))
             for claim in claims_of(volume, key.allocation_id)
         ):

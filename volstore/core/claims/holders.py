@@ -10,7 +10,7 @@ import shlex
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 
-from volstore.common.text import shortened
+from volstore.common.text import command_line, shortened
 from volstore.core.claims.rows import UNPUBLISHING, Claim
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.state import State
@@ -53,9 +53,10 @@ def _by_allocation(claim: Claim) -> str:
 
 
 def is_alive(state: State, claim: Claim) -> bool:
-    """Whether the claim's allocation is known, and has neither ended nor been lost."""
+    """Whether the claim's allocation is known, and has neither ended nor been lost. Nobody can tell whether the holder
+    of a named claim has ended, so that claim is always alive."""
     allocation = state.allocation(claim.allocation_id)
-    return allocation is not None and not allocation.terminal
+    return bool(claim.holder) or (allocation is not None and not allocation.terminal)
 
 
 def running_on(state: State, node_id: str) -> Claim | None:
@@ -79,11 +80,24 @@ def holders(state: State, volume: Volume, held: Iterable[Claim] | None = None) -
 
 
 def _holder(state: State, volume: Volume, claim: Claim) -> str:
+    if claim.holder:
+        return f"{named_words(claim)} (since {since(claim)}; {taking_away(volume, claim.allocation_id)})"
     job = _short(claim.job_id) or "unknown"
     return (
         f"allocation {claim.allocation_id} (job {job}, node {claim.node_id}, since {since(claim)}; "
         f"free it with: {_freeing(state, volume, claim)})"
     )
+
+
+def named_words(claim: Claim) -> str:
+    return f"holder {claim.holder} with number {claim.number}"
+
+
+def taking_away(volume: Volume, id: str) -> str:
+    """Advise how to end the named claim with this ID without its holder."""
+    where = {} if volume.namespace == DEFAULT_NAMESPACE else {"namespace": volume.namespace}
+    command = command_line("volume release --force", volume.id, id, **where)
+    return f"if that program has stopped, take the claim away with: {command}"
 
 
 def since(claim: Claim) -> str:

@@ -51,5 +51,5 @@ def _excludes(volume: Volume, other: Volume) -> bool:
     if volume.access_mode == "multi-node-multi-writer":
         return False
     if volume.access_mode == "single-node-multi-writer":
-        return len({claim.node_id for claim in writers}) > 1
+        return len({claim.place for claim in writers}) > 1
     return len({claim.allocation_id for claim in writers}) > 1

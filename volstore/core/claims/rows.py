@@ -20,7 +20,12 @@ the mount is gone."""
 
 class Claim(Frozen, frozen=True, kw_only=True):
     """An allocation's claim on a volume, which Nomad calls a CSIVolumeClaim. It repeats the allocation's node,
-    namespace and job, because it may outlast the allocation."""
+    namespace and job, because it may outlast the allocation.
+
+    A named claim (named.py) has the same form, because volumes and histories can store no other. It has no `node_id`,
+    which every allocation has. Its `allocation_id` is a `named_id`, and its `job_id` is the accessor of the token that
+    has made it, or "" if there was no token.
+    """
 
     allocation_id: str
     node_id: str
@@ -32,6 +37,33 @@ class Claim(Frozen, frozen=True, kw_only=True):
     job_id: str = ""
     taken_at: int = 0
     """When the claim was granted, in nanoseconds since 1970."""
+
+    @property
+    def holder(self) -> str:
+        """The holder of a named claim, or "" for an allocation's claim."""
+        return "" if self.node_id else self.allocation_id.partition("/")[0]
+
+    @property
+    def number(self) -> int:
+        """The number of a named claim, or 0 for an allocation's claim."""
+        return int(self.allocation_id.partition("/")[2]) if self.holder else 0
+
+    @property
+    def place(self) -> str:
+        """The claim's node. A named claim counts as a node of its own, which has the claim's ID."""
+        return self.node_id or self.allocation_id
+
+
+def named_id(holder: str, number: int) -> str:
+    """Return the ID of a named claim. No allocation can have that ID, because of its slash."""
+    return f"{holder}/{number}"
+
+
+class LastNumber(Frozen, frozen=True):
+    """The number of the cluster's latest named claim, and the index at which that claim was made (numbers.py)."""
+
+    number: int = 0
+    index: int = 0
 
 
 class Allocation(Frozen, frozen=True, kw_only=True):

@@ -7,7 +7,7 @@ attachments/ adds those about what nodes still have mounted.
 from __future__ import annotations
 
 from volstore.core.attachments import claiming
-from volstore.core.claims.holders import claims_of, claims_on, holders
+from volstore.core.claims.holders import claims_of, claims_on, holders, taking_away
 from volstore.core.claims.rows import READ, READY_TO_FREE, RELEASE, TAKEN, WRITE, Allocation
 from volstore.core.nodes.rows import Plugin
 from volstore.core.rules import Refusal, quoted, short
@@ -92,8 +92,11 @@ def claim_form_refusal(command: ClaimRequest) -> Refusal | None:
 
 def _check_release(state: State, volume: Volume, command: ClaimRequest) -> Refusal | None:
     """Refuse a release that names another node than the claim's. This works after the allocation is gone too, because
-    the claim has its node."""
+    the claim has its node. A named claim has a command of its own for its release."""
     for claim in claims_of(volume, command.allocation_id):
+        if claim.holder:
+            advice = taking_away(volume, claim.allocation_id)
+            return Refusal(400, f"validation: {claim.allocation_id} is a named claim, and no allocation; {advice}")
         return node_refusal(command, claim.node_id)
     allocation = state.allocation(command.allocation_id)
     return None if allocation is None else node_refusal(command, allocation.node_id)

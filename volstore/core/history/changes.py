@@ -58,12 +58,14 @@ MOST_CLAIMS = 32
     BACKUP_FAILED,
     CREATED,
     SERVICE_STOPPED,
-) = range(30)
+    TAKEN_AWAY,
+) = range(31)
 """The causes of a change. Some causes are a change by themselves, without any field: a plugin was lost or is back, a
 backup was restored, or the failover setting changed. DELETED means that the volume was removed with its disk, BINNED
 that it went to the bin, BROUGHT_BACK that `volume restore` registered it again, and FROM_BACKUP that it got its data
 from a backup. TAKEN_OVER and the next two are about the copies of a replicated volume. HOST_DOWN and the next three
-are failures (failures.py). CREATED means that a plugin has made the new volume's disk."""
+are failures (failures.py). CREATED means that a plugin has made the new volume's disk. TAKEN_AWAY means that
+a named claim was ended by force, or by a takeover."""
 PLANNED = (MOVED, NODE_DRAINED)
 """The causes by which an operator moves a volume off a working host."""
 

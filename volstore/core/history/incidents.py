@@ -107,7 +107,7 @@ def _leaving(some: Sequence[Change]) -> list[str]:
     released doesn't say whether it wrote."""
     before = [moved.old for change in some for moved in _claims(change)]
     writers, released = [writes for _, writes, _ in before], [past for _, _, past in before]
-    return [claim.node_id for claim in (*writers, *released) if claim is not None]
+    return [claim.node_id for claim in (*writers, *released) if claim is not None and not claim.holder]
 
 
 def _host(state: State, key: Key, node_id: str) -> str:

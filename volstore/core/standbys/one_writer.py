@@ -50,7 +50,7 @@ def _volumes_on_disk(state: State, use: Volume | Attachment) -> list[Volume]:
 def writing_nodes(state: State, volume: Volume) -> list[str]:
     """Return the nodes, sorted, that have a claim to write the volume's disk under any name."""
     volumes = (volume, *state.sharing_disk_in_use(volume))
-    return sorted({claim.node_id for alias in volumes for claim in alias.write_claims.values()})
+    return sorted({claim.place for alias in volumes for claim in alias.write_claims.values()})
 
 
 def automatic_refusal(state: State, volume: Volume, failover: str | None) -> Refusal | None:

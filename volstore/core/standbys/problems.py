@@ -33,7 +33,14 @@ from volstore.core.standbys.services import KEEPS_FAILING, recent_failures
 from volstore.core.standbys.states import desired_state, service_command
 from volstore.core.state import State
 from volstore.core.volumes.rows import Key, Volume
-from volstore.core.wording import absence, node_name, obstacle_of, power_off_advice, without_old_releases
+from volstore.core.wording import (
+    absence,
+    named_obstacle,
+    node_name,
+    obstacle_of,
+    power_off_advice,
+    without_old_releases,
+)
 from volstore.protocol.service_states import MAINTENANCE, RUNNING
 from volstore.protocol.volume_users import listed
 from volstore.protocol.work import EMPTY, PLACES_CURE
@@ -341,6 +348,8 @@ def _why_sick(state: State, service: Service, sick: Sickness, *, automatic: bool
 
 def _why_waiting(state: State, service: Service) -> str:
     for node_id in queue.in_the_way_of(state, service.key):
+        if named := named_obstacle(state, queue.volumes_of(state, service.key), node_id):
+            return named
         host = node_name(state, node_id)
         if _is_down(state, node_id):
             return f"node {host} {absence(state, node_id)} and has the volume"

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from volstore.common.text import command_line
 from volstore.core.attachments.claiming import needs_no_plugin, reaches
+from volstore.core.claims.holders import claims
 from volstore.core.claims.rows import WRITE
 from volstore.core.classes.rows import VolumeClass
 from volstore.core.events import Event, HostChanged, NodeChanged, VolumeChanged
@@ -255,10 +256,11 @@ def _writes(volume: Volume, node_id: str) -> bool:
 def in_the_way(state: State, volume: Volume) -> list[str]:
     """Return the nodes, sorted, that must give up the volume before a standby on another node may write.
 
-    Writers are in the way even if the access mode allows many of them, because a service must run only once.
+    Writers are in the way even if the access mode allows many of them, because a service must run only once. A
+    named claim from before the volume had node agents has no node, so its own ID stands for one.
     """
-    shared = volume.access_mode in _WRITER_BESIDE_READERS
-    nodes = {claim.node_id for claim in volume.write_claims.values()} if shared else set(state.claimed_nodes(volume))
+    held = volume.write_claims.values() if volume.access_mode in _WRITER_BESIDE_READERS else claims(volume)
+    nodes = {claim.place for claim in held}
     for row in state.attachments.of_volume(volume.plugin_id, volume.external_id):
         if row.access_mode not in _WRITER_BESIDE_READERS or one_writer.may_still_write(state, row):
             nodes.add(row.node_id)

@@ -8,7 +8,7 @@
 import { to, volumeAddress } from '../address.js'
 import { get } from '../api.js'
 import { h, s } from '../dom.js'
-import { head, nothing } from '../parts/pieces.js'
+import { facts, head, nothing, section } from '../parts/pieces.js'
 import { draw as redraw } from '../showing.js'
 import { counted, short, used, usersOf } from '../words.js'
 
@@ -51,13 +51,15 @@ function draw({ Volumes: volumes, Total: total }) {
   const sorted = [...lanes].sort(([, lane], [, other]) => lane.name.localeCompare(other.name, 'en', { numeric: true }))
   const shared = volumes.filter((volume) => (volume.HeldOn?.length ?? 0) > 1).length
   const left = total - volumes.length
+  // A named claim has no node, so a volume with nothing but such claims has no lane.
+  const named = volumes.filter((volume) => volume.HeldOn?.length === 0)
   return [
     head(
       'Who holds what',
       total && !lanes.size
         ? `${counted(total, 'volume')} in use.`
         : total
-          ? `${counted(total, 'volume')} on ${counted(lanes.size, 'node')}, ${shared} of them shared by several.${left > 0 ? ` Shown are the ${MOST} with the most claims.` : ''}`
+          ? `${counted(total - named.length, 'volume')} on ${counted(lanes.size, 'node')}, ${shared} of them shared by several.${left > 0 ? ` Shown are the ${MOST} with the most claims.` : ''}`
           : '',
     ),
     sorted.length > 0 &&
@@ -85,8 +87,14 @@ function draw({ Volumes: volumes, Total: total }) {
     sorted.length
       ? h('div', { class: 'card picture' }, picture(sorted.slice(0, LANES), volumes.length <= NAMED))
       : total
-        ? nothing('Your token doesn’t show on which nodes', 'That takes the right to read the volumes’ namespaces.')
+        ? !named.length &&
+          nothing('Your token doesn’t show on which nodes', 'That takes the right to read the volumes’ namespaces.')
         : nothing('Nobody holds anything', 'Volumes that are claimed show here, on the nodes that have them.'),
+    named.length > 0 &&
+      section(
+        'Held by name',
+        facts(named.map((volume) => [volume.ID, h('a', { href: volumeAddress(volume) }, volume.Overview?.Holder)])),
+      ),
     sorted.length > LANES &&
       h(
         'p',

@@ -33,7 +33,7 @@ import { INCONSISTENT } from './lifecycle_actions.js'
 import { fence, mountState } from './nodes.js'
 import { isOpen, operationList, pending } from './operations.js'
 import { loadSnapshots, snapshotsCard } from './snapshots.js'
-import { claimActions, LIFECYCLE, MOUNT, volumeActions, WRITE } from './volume_actions.js'
+import { claimActions, LIFECYCLE, MOUNT, takeAway, volumeActions, WRITE } from './volume_actions.js'
 
 /** @typedef {import('../answers.js').AttachedVolumeView} Volume */
 /** @typedef {import('../answers.js').ClaimView} Claim */
@@ -115,7 +115,7 @@ async function load(at, signal) {
  * @param {Volume} volume @param {Address} at @param {AbortSignal} signal @returns {Promise<Pick<Data, 'steps' | 'calls'>>}
  */
 async function askNodes({ ID: id, Namespace: namespace, ExternalID: disk, ...volume }, at, signal) {
-  const hosts = [...new Set(claimsOf(volume, at).rows.map((claim) => claim.NodeID))]
+  const hosts = [...new Set(claimsOf(volume, at).rows.map((claim) => claim.NodeID))].filter(Boolean)
   const answers = await Promise.all(hosts.map((host) => attempt(get(`node/${segment(host)}/volumes`, {}, signal))))
   /** @type {import('../answers.js').HostStatusView['Attachments']} */
   const attached = answers.flatMap((answer) => answer.value?.Attachments ?? [])
@@ -250,7 +250,7 @@ function users(volume, data, at) {
     h(
       'ul',
       { class: 'claims' },
-      claims.map((claim) => user(volume, claim, data)),
+      claims.map((claim) => (claim.Holder ? namedUser : user)(volume, claim, data)),
     ),
     links,
   )
@@ -262,6 +262,27 @@ function users(volume, data, at) {
  */
 const lastWord = (changes, name) =>
   changes.find((change) => (change.PlainSummary ?? change.Summary).includes(name))?.Time
+
+/** A claim that a program holds under its own name. @param {Volume} volume @param {Claim} claim @param {Data} data */
+function namedUser(volume, claim, { denied }) {
+  const since = allocationsOf(volume).find((listed) => listed.ID === claim.AllocationID)?.CreateTime
+  return h(
+    'li',
+    { key: claim.AllocationID },
+    stateOf({
+      tone: 'busy',
+      word: claim.Holder ?? '',
+      why: claim.AllocationID in volume.WriteClaims ? 'writes' : 'reads',
+    }),
+    h(
+      'dl',
+      {},
+      h('div', {}, h('dt', {}, 'Number'), h('dd', {}, String(claim.Number))),
+      since ? h('div', {}, h('dt', {}, 'Since'), h('dd', {}, ago(since))) : undefined,
+    ),
+    takeAway(volume, claim, denied),
+  )
+}
 
 /**
  * One claim. The allocation is shown only for a scheduler's claim, since it means nothing to the owner of a container.

@@ -85,6 +85,31 @@ function deregister(volume, held) {
   })
 }
 
+/** The action on a named claim. @param {Volume} volume @param {Claim} claim @param {Denials} denied */
+export function takeAway(volume, { Holder: holder = '', Number: number }, denied) {
+  return h(
+    'div',
+    { class: 'actions' },
+    action('Take away', denied[MOUNT] ?? '', () =>
+      confirm({
+        title: `Take ${volume.ID} from ${holder}?`,
+        consequence: [
+          ['The claim of ', b(holder), ' ends, and another program may claim the volume at once.'],
+          'This doesn’t stop the holder. Make sure that it has stopped writing, unless your storage turns away a writer with a lower number.',
+        ],
+        does: 'Take it away',
+        typed: volume.ID,
+        act: () =>
+          ask(`volume/csi/${segment(volume.ID)}/claim`, {
+            method: 'PUT',
+            query: { namespace: volume.Namespace },
+            body: { Holder: holder, Number: number, Mode: 'release', Force: true },
+          }),
+      }),
+    ),
+  )
+}
+
 /**
  * @param {Volume} volume @param {Claim} claim @param {Denials} denied
  * @param {string} holder The container, service or mount behind the claim; empty under a scheduler.
