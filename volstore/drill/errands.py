@@ -1,4 +1,4 @@
-"""Decides what the load's clients ask: the volume, the index for `cas`, the allocation, and the late copies."""
+"""Decides what the load's clients ask: the volume, the index for `cas`, the claimant, and the late copies."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from random import Random
 from typing import NamedTuple
 
 from volstore.drill.record import Kind, Request
-from volstore.drill.volumes import ALLOCATIONS, NAMESPACE, VolumePool, claim_body, volume_body
+from volstore.drill.volumes import ALLOCATIONS, HOLDERS, NAMESPACE, UNNUMBERED, VolumePool, claim_body, volume_body
 
 REPEATED = 0.05
 """The share of acknowledged writes that are sent again at once with the same key, as a client does that lost the
@@ -24,7 +24,10 @@ changes the ModifyIndex but not the value."""
 _ON_CLAIMED = {Kind.REGISTER: 0.25, Kind.DEREGISTER: 0.5, Kind.READ_DEFAULT: 0.2, Kind.READ_CONSISTENT: 0.2}
 """The share of other requests that goes to the volumes with claims."""
 _CURRENT = 0.7
-"""The share of requests with `cas` that send the newest known index. The others send the one before it."""
+"""The share of requests with `cas` that send the newest known index, and of named releases that send the newest known
+number. The others send the one before it."""
+_NAMED = 0.5
+"""The share of claims and releases that name a holder, and the share of those claims that take over."""
 
 
 class Version(NamedTuple):
@@ -46,13 +49,14 @@ class Errand:
     expects: Version = _ABSENT
     allocation: str | None = None
     first: int | None = None
+    takes_over: bool = False
 
     def as_http(self, value: str | None) -> tuple[str, str, dict[str, str], bytes | None]:
         """Return the method, path, parameters and body. `value` is what a registration writes."""
         path, parameters = f"/v1/volume/csi/{self.volume}", {"namespace": NAMESPACE}
         if self.allocation is not None:
             mode = "write" if self.kind is Kind.CLAIM else "release"
-            return "PUT", f"{path}/claim", parameters, claim_body(self.allocation, mode)
+            return "PUT", f"{path}/claim", parameters, claim_body(self.allocation, mode, takes_over=self.takes_over)
         if self.kind.with_cas:
             parameters["cas"] = str(self.expects.modified)
         elif self.kind is Kind.READ_STALE:
@@ -74,10 +78,14 @@ class Errands:
         self._versions: dict[str, tuple[Version, Version]] = {}
         """The two newest versions of each volume that an acknowledged write made."""
         self._late: dict[str, list[tuple[float, Errand]]] = {}
+        self.names_holders = False
+        """Whether named claims are drawn too. Set this if all servers know them."""
+        self._named: dict[str, tuple[str, str]] = {}
+        """The two newest acknowledged named claims of each volume."""
 
     def draw(self, kind: Kind, random: Random) -> Errand:
         if kind.of_claims:
-            return Errand(kind, self._claimed.draw(random), allocation=random.choice(list(ALLOCATIONS)))
+            return self._of_claims(kind, self._claimed.draw(random), random)
         if self._mix.get(Kind.CLAIM) and random.random() < _ON_CLAIMED.get(kind, 0.0):
             return Errand(kind, self._claimed.draw(random))
         volume = self._plain.draw(random)
@@ -89,8 +97,21 @@ class Errands:
             return Errand(Kind.DEREGISTER, volume)
         return Errand(kind, volume, expects)
 
+    def _of_claims(self, kind: Kind, volume: str, random: Random) -> Errand:
+        if self.names_holders and random.random() < _NAMED:
+            if kind is Kind.CLAIM:
+                claimant = f"{random.choice(HOLDERS)}/{UNNUMBERED}"
+                return Errand(kind, volume, allocation=claimant, takes_over=random.random() < _NAMED)
+            if volume in self._named:
+                return Errand(kind, volume, allocation=self._named[volume][random.random() < _CURRENT])
+        return Errand(kind, volume, allocation=random.choice(list(ALLOCATIONS)))
+
     def learn(self, done: Request) -> None:
-        """Note the version that a successful request made, if it made one."""
+        """Note the version or the named claim that a successful request made, if it made one."""
+        if done.kind is Kind.CLAIM and done.allocation and "/" in done.allocation:
+            known = self._named.get(done.volume, (done.allocation, done.allocation))
+            if done.allocation not in known or done.volume not in self._named:
+                self._named[done.volume] = known[1], done.allocation
         if done.kind.writes and not done.kind.of_claims and done.repeats is None and done.index is not None:
             version = _ABSENT if done.value is None else Version(done.value, done.index)
             self._versions[done.volume] = self._versions.get(done.volume, (_ABSENT, _ABSENT))[1], version

@@ -15,7 +15,7 @@ from volstore.drill.exchange import Exchange, outcome_of
 from volstore.drill.record import Absence, Event, Kind, Moment, Outcome, Rate, Request
 from volstore.drill.scenario import LoadSettings
 from volstore.drill.targets.target import Access, TargetServer
-from volstore.drill.volumes import NODE, holder_of, prepare, prepare_claims, value_of
+from volstore.drill.volumes import NODE, UNNUMBERED, holder_of, knows_named_claims, prepare, prepare_claims, value_of
 
 # Finds the leader by polling every server. The report shows the leader, and some faults target it.
 
@@ -165,6 +165,10 @@ class Load:
         of_claims = [kind for kind, weight in self.mix.items() if weight and kind.of_claims]
         if of_claims and (why := await prepare_claims(self._exchange, servers, seconds)):
             self._go_without(of_claims, "claims", why)
+        elif of_claims:
+            self._errands.names_holders = await knows_named_claims(self._exchange, servers, seconds)
+            if not self._errands.names_holders:
+                self._go_without((), "named claims", "not all servers know them")
         self._last = dict.fromkeys(self._last, self._now())
         for server in self._servers.values():
             self._begin(server)
@@ -359,6 +363,8 @@ class Load:
         outcome = outcome_of(kind, answer)
         if not kind.writes and answer.status == 200:
             value, allocation = value_of(answer), holder_of(answer)
+        elif allocation and allocation.endswith(UNNUMBERED) and answer.status == 200:
+            allocation = allocation.replace(UNNUMBERED, str(answer.json()["Number"]))
         request = Request(
             number=number,
             client=client,
@@ -377,6 +383,7 @@ class Load:
             allocation=allocation,
             expects=errand.expects.value,
             reason=answer.reason if outcome is Outcome.REFUSED else "",
+            takes_over=errand.takes_over,
         )
         self.requests.append(request)
         self._recent[server.name].append((end, Outcome.DONE if request.served else outcome))

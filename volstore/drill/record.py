@@ -87,11 +87,14 @@ class Request:
     repeats: int | None = None
     """For a repeated write, the number of its first request. Both requests have the same Idempotency-Key."""
     allocation: str | None = None
-    """The allocation that claims or releases the volume, or the one that holds it in a read."""
+    """The allocation that claims or releases the volume, or the one that holds it in a read. A named claim is given as
+    HOLDER/NUMBER, and as HOLDER/? in a claim that wasn't answered with a number."""
     expects: str | None = None
     """With `cas`, the value whose ModifyIndex was sent. None stands for `cas=0`."""
     reason: str = ""
     """The code of a refusal."""
+    takes_over: bool = False
+    """Whether a named claim replaces the claim of its holder."""
 
     @property
     def served(self) -> bool:

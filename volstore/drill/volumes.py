@@ -12,6 +12,7 @@ import msgspec
 
 from volstore.drill.exchange import Answer, Exchange
 from volstore.drill.targets.target import TargetServer
+from volstore.protocol.refusals import NEEDS_UPGRADE
 
 NAMESPACE = "volstore-drill"
 PLUGIN = "volstore-drill"
@@ -19,6 +20,10 @@ NODE = "d0011d00-0000-4000-8000-000000000001"
 ALLOCATIONS = {"A": "d0011d0a-0000-4000-8000-000000000001", "B": "d0011d0b-0000-4000-8000-000000000001"}
 """The allocations that claim volumes, by their names in histories. They belong to different jobs, so that the claim of
 one keeps the other out. Their node has no node agent, so nothing is mounted."""
+HOLDERS = ("C", "D")
+"""The names under which the load makes named claims. All clients share them, as the copies of one program do."""
+UNNUMBERED = "?"
+"""This stands for the number of a named claim until an answer has told that number."""
 OPERATIONS = 60
 """After this many operations a volume is replaced by a new one, because the time to check a history grows faster than
 its length.
@@ -78,14 +83,26 @@ def value_of(volume: Answer) -> str | None:
     return value if isinstance(value, str) else None
 
 
-def claim_body(allocation: str, mode: str) -> bytes:
-    return msgspec.json.encode({"AllocationID": ALLOCATIONS[allocation], "NodeID": NODE, "Mode": mode})
+def claim_body(claimant: str, mode: str, *, takes_over: bool = False) -> bytes:
+    """`claimant` is as `Request.allocation`."""
+    holder, is_named, number = claimant.partition("/")
+    if not is_named:
+        return msgspec.json.encode({"AllocationID": ALLOCATIONS[claimant], "NodeID": NODE, "Mode": mode})
+    more = {"TakeOver": takes_over} if number == UNNUMBERED else {"Number": int(number)}
+    return msgspec.json.encode({"Holder": holder, "Mode": mode, **more})
 
 
 def holder_of(volume: Answer) -> str | None:
     """Return who holds the volume, from the answer to a read of it. Two holders are joined, and fit no history."""
     claims = volume.json().get("WriteAllocs") or ()
-    return " and ".join(name for name, id in ALLOCATIONS.items() if id in claims) or None
+    named = [id for id in claims if "/" in id]
+    return " and ".join([*(name for name, id in ALLOCATIONS.items() if id in claims), *named]) or None
+
+
+async def knows_named_claims(exchange: Exchange, servers: Sequence[TargetServer], seconds: float) -> bool:
+    """Whether all servers know named claims. Only then is such a release refused for its missing volume."""
+    path, body = f"/v1/volume/csi/none/claim?namespace={NAMESPACE}", {"Holder": "none", "Number": 1, "Mode": "release"}
+    return (await _retry(exchange, servers, "PUT", path, seconds, body)).status == 404
 
 
 async def prepare_claims(exchange: Exchange, servers: Sequence[TargetServer], seconds: float) -> str:
@@ -167,8 +184,18 @@ async def _remove(
     waiting = asyncio.Semaphore(_AT_ONCE)
 
     async def remove(volume: str) -> Answer:
+        path, where = f"/v1/volume/csi/{volume}", f"?namespace={NAMESPACE}"
         async with waiting:
-            return await _retry(exchange, servers, "DELETE", f"/v1/volume/csi/{volume}?namespace={NAMESPACE}", seconds)
+            removed = await _retry(exchange, servers, "DELETE", path + where, seconds)
+            if removed.status != 409:
+                return removed
+            # A named claim never ends by itself, and a killed drill may have had another token.
+            found = await _retry(exchange, servers, "GET", path + where, seconds)
+            for claim in found.json()["WriteClaims"].values() if found.status == 200 else ():
+                if "Holder" in claim:
+                    body = {"Holder": claim["Holder"], "Number": claim["Number"], "Mode": "release", "Force": True}
+                    await _retry(exchange, servers, "PUT", f"{path}/claim{where}", seconds, body)
+            return await _retry(exchange, servers, "DELETE", path + where, seconds)
 
     return await asyncio.gather(*map(remove, volumes))
 
@@ -192,7 +219,7 @@ async def _retry(
         given = None if body is None else msgspec.json.encode(body)
         answer = await exchange.ask(method, server.url, path, body=given, within=_TIMEOUT)
         final = answer.status is not None and answer.status < 500 and answer.status != 429
-        if final or loop.time() > end:
+        if final or answer.reason == NEEDS_UPGRADE or loop.time() > end:
             return answer
         await asyncio.sleep(_TRY_EVERY)
 

@@ -31,6 +31,38 @@ def test_claims_that_take_turns_pass_with_their_refusals(history):
     assert failed(history.requests, []) == []
 
 
+def test_named_claims_that_take_turns_pass_with_their_refusals(history):
+    first = history.answered(Kind.CLAIM, 200, allocation="C/1", index=2)
+    history.answered(Kind.CLAIM, 409, allocation="C/?", reason=TAKEN)
+    history.answered(Kind.CLAIM, 409, allocation="D/?", reason=TAKEN, takes_over=True)
+    history.answered(Kind.CLAIM, 409, allocation="A", reason=TAKEN)
+    history.answered(Kind.CLAIM, 200, allocation="C/2", index=6, takes_over=True)
+    history.answered(Kind.CLAIM, 200, allocation="C/1", index=2, repeats=first.number)
+    history.answered(Kind.RELEASE, 404, allocation="C/1")
+    history.answered(Kind.RELEASE, 200, allocation="C/2", index=9)
+    history.answered(Kind.CLAIM, None, allocation="D/?")
+    history.read("v1", 10, allocation="D/3")
+    assert history.violations(holds(a=("v1", 10, "D/3"))) == []
+    assert history.violations(holds(a=("v1", 10, "C/2"))) == [EXCLUSIVE]
+
+
+@pytest.mark.parametrize(
+    ("kind", "wrong", "at_the_end"),
+    [
+        (Kind.CLAIM, {"allocation": "C/6"}, "C/6"),
+        (Kind.CLAIM, {"allocation": "D/6", "takes_over": True}, "D/6"),
+        (Kind.CLAIM, {"allocation": "C/4", "takes_over": True}, "C/4"),
+        (Kind.CLAIM, {"allocation": "C/5", "takes_over": True}, "C/5"),
+        (Kind.CLAIM, {"allocation": "C/6", "repeats": 2}, "C/5"),
+        (Kind.RELEASE, {"allocation": "C/4"}, None),
+    ],
+)
+def test_a_second_holder_a_number_that_does_not_grow_and_a_late_release_are_found(history, kind, wrong, at_the_end):
+    history.answered(Kind.CLAIM, 200, allocation="C/5", index=2)
+    history.answered(kind, 200, index=3, **wrong)
+    assert history.violations(holds(a=("v1", 3, at_the_end))) == [EXCLUSIVE]
+
+
 def test_a_late_copy_of_a_release_must_not_free_a_later_claim(history):
     first = history.answered(Kind.RELEASE, 200, allocation="A", index=1)
     history.answered(Kind.CLAIM, 200, allocation="A", index=2)

@@ -133,7 +133,7 @@ def line(request: Request) -> str:
     if request.kind.with_cas:
         what += f" if it is {request.expects or 'not there'}"
     if request.kind.of_claims:
-        what += f" for {request.allocation}"
+        what += f" for {request.allocation}" + " (takes over)" * request.takes_over
     if request.repeats is not None:
         what += f" (repeats request {request.repeats})"
     if request.outcome is Outcome.DONE:

@@ -261,8 +261,11 @@ def linearizable(asked: Sequence[Write], requests: Sequence[Request], finals: Se
 
 
 def exclusive(asked: Sequence[Write], requests: Sequence[Request], finals: Sequence[Final]) -> Check:
-    """Check the same for the volumes with claims, with a model that knows who holds them."""
+    """Check the same for the volumes with claims, with a model that knows who holds them. The numbers of named claims
+    must grow, because storage keeps an earlier holder out by them."""
     name = "A claim keeps others out until its own release"
+    if wrong := claims.wrong_numbers(claims.granted(asked)):
+        return Check(name, False, "a named claim didn't get a higher number than the claim before it", lines(wrong))
     return _in_some_order(name, claims.histories(asked, requests, finals), claims.claimable)
 
 
