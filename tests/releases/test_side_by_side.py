@@ -231,6 +231,8 @@ async def test_a_server_with_a_new_fact_runs_beside_two_of_the_last_release(tmp_
         for path, body in (("v/facts", {"Note": "early"}), ("w", {"Volumes": [volume("w") | {"Note": "early"}]})):
             status, text = await write(path, body)
             assert (status, "upgrade it" in text) == (503, True), text
+        status, text = await write("v/claim", named := {"Holder": "web", "Mode": "write"})
+        assert (status, "upgrade it" in text) == (503, True), text
         assert (await write("v/facts", {"Protected": True}))[0] == 200
         async with session.get(backups := f"{servers[0].url}/v1/operator/snapshot") as saved:
             backup = await saved.read()
@@ -241,6 +243,7 @@ async def test_a_server_with_a_new_fact_runs_beside_two_of_the_last_release(tmp_
         for server in servers[1:]:
             await turned(session, servers, server, new)
         assert (await write("v/facts", {"Note": "in time"}))[0] == 200
+        assert (await write("v/claim", named))[0] == 200
         async with session.put(backups, data=backup) as restored:
             assert restored.status == 200
         await digests_agree(session, servers)

@@ -7,7 +7,7 @@ coroutine runs from start to end in a single step, and no second implementation 
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, ExitStack, contextmanager
 from http.client import HTTPResponse
 from typing import TYPE_CHECKING, Any, Self
 
@@ -19,7 +19,18 @@ from volstore.client.members import MEMBERS, connections
 from volstore.client.over_http_client import OverHttpClient, result_of
 
 if TYPE_CHECKING:
-    from volstore.client.rows import Backup, Copies, KeptVolume, Operation, Row, Service, Snapshot, Usage, Volume
+    from volstore.client.rows import (
+        Backup,
+        Copies,
+        KeptVolume,
+        NamedClaim,
+        Operation,
+        Row,
+        Service,
+        Snapshot,
+        Usage,
+        Volume,
+    )
 
 
 class SyncClient:
@@ -204,17 +215,20 @@ class SyncClient:
     def cancel(self, operation_id: str) -> None:
         result_of(self._client.cancel(operation_id))
 
-    @contextmanager
-    def claim(self, volume_id: str, allocation_id: str, mode: Mode = "write", **more: str) -> Iterator[Volume]:
+    def claim(
+        self, volume_id: str, allocation_id: str, mode: Mode = "write", **more: str
+    ) -> AbstractContextManager[Volume]:
         """As `Client.claim`. `more` may have `node_id`, `access_mode`, `attachment_mode` and `namespace`."""
-        held = self._client.claim(volume_id, allocation_id, mode, **more)
-        volume = result_of(held.__aenter__())
-        try:
-            yield volume
-        except BaseException as error:
-            result_of(held.__aexit__(type(error), error, error.__traceback__))
-            raise
-        result_of(held.__aexit__(None, None, None))
+        return _entered(self._client.claim(volume_id, allocation_id, mode, **more))
+
+    def claim_as(
+        self, volume_id: str, holder: str, mode: Mode = "write", *, take_over: bool = False, **more: str
+    ) -> AbstractContextManager[NamedClaim]:
+        """As `Client.claim_as`. `more` may have `access_mode`, `attachment_mode` and `namespace`."""
+        return _entered(self._client.claim_as(volume_id, holder, mode, take_over=take_over, **more))
+
+    def take_away(self, volume_id: str, holder: str, number: int, *, namespace: str = "") -> None:
+        result_of(self._client.take_away(volume_id, holder, number, namespace=namespace))
 
     def release(self, volume_id: str, allocation_id: str, *, namespace: str = "") -> None:
         result_of(self._client.release(volume_id, allocation_id, namespace=namespace))
@@ -289,6 +303,17 @@ def members_of(client: SyncClient) -> dict[str, SyncClient]:
     only once. Raises ClientError."""
     found = connections(client.get(MEMBERS), client.connection, servers_of(client.connection)[0])
     return {name: SyncClient(connection, patience=0) for name, connection in found.items()}
+
+
+@contextmanager
+def _entered[T](held: AbstractAsyncContextManager[T]) -> Iterator[T]:
+    value = result_of(held.__aenter__())
+    try:
+        yield value
+    except BaseException as error:
+        result_of(held.__aexit__(type(error), error, error.__traceback__))
+        raise
+    result_of(held.__aexit__(None, None, None))
 
 
 def _each[T](changes: AsyncGenerator[T]) -> Iterator[T]:

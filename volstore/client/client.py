@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
-from contextlib import aclosing, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, Self
 from urllib.parse import quote
@@ -26,7 +26,18 @@ from volstore.client.over_http_client import OverHttpClient, result_of
 from volstore.protocol.refusals import NO_CLAIM, REASON_HEADER, reason_in
 
 if TYPE_CHECKING:
-    from volstore.client.rows import Backup, Copies, KeptVolume, Operation, Row, Service, Snapshot, Usage, Volume
+    from volstore.client.rows import (
+        Backup,
+        Copies,
+        KeptVolume,
+        NamedClaim,
+        Operation,
+        Row,
+        Service,
+        Snapshot,
+        Usage,
+        Volume,
+    )
 
 Mode = Literal["read", "write"]
 Progress = Callable[["Operation"], None]
@@ -497,6 +508,43 @@ class Client:
                     error.add_note(f"{volume_id} may still be claimed by {allocation_id}: {failure}")
             raise
 
+    def claim_as(
+        self,
+        volume_id: str,
+        holder: str,
+        mode: Mode = "write",
+        *,
+        take_over: bool = False,
+        access_mode: str = "",
+        attachment_mode: str = "",
+        namespace: str = "",
+    ) -> AbstractAsyncContextManager[NamedClaim]:
+        """Hold a volume under the name `holder` while the block runs. Raises HttpError 409 with the reason "taken" if
+        another claim is in the way, even one of the same holder. `take_over` replaces that holder's claims instead,
+        which a program needs after its crash.
+
+        The claim is released at the end of the block, also after an error or a cancellation. If the claim was taken
+        away meanwhile, the end of the block raises HttpError 404. If the release fails after another error, that other
+        error is raised, with a note.
+        """
+        from volstore.client.named_claims import holding
+
+        wanted = {"Holder": holder, "Mode": mode, "TakeOver": take_over}
+        wanted |= {"AccessMode": access_mode, "AttachmentMode": attachment_mode}
+        return holding(
+            lambda body, key: self._claim(volume_id, body, namespace, key),
+            lambda: self._members.does_once,
+            volume_id,
+            wanted,
+        )
+
+    async def take_away(self, volume_id: str, holder: str, number: int, *, namespace: str = "") -> None:
+        """End a named claim that any token has made. That doesn't stop its holder. Raises HttpError 404 if there is no
+        such claim."""
+        from volstore.client.named_claims import release_of
+
+        await self._claim(volume_id, release_of(holder, number) | {"Force": True}, namespace)
+
     async def release(self, volume_id: str, allocation_id: str, *, namespace: str = "") -> None:
         """Release a claim. Raises HttpError 404 if there is none."""
         body = {"AllocationID": allocation_id, "Mode": "release"}
@@ -573,7 +621,7 @@ class Client:
                     # deleted.
                     raise
 
-    async def _claim(self, volume_id: str, body: Mapping[str, str], namespace: str, key: str = "") -> Any:
+    async def _claim(self, volume_id: str, body: Mapping[str, Any], namespace: str, key: str = "") -> Any:
         path = f"/v1/volume/csi/{segment(volume_id)}/claim"
         asked = request_of(self.connection, "PUT", path, _within(namespace).items(), body, self._timeout)
         return accepted(await self._members.ask(asked, key), self.connection).json

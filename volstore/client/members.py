@@ -86,7 +86,7 @@ class Members:
         """Send the request, and return the answer. An answer that means "not now" is returned only if no member gave
         another. Raises Unreachable or BadAddress if no member answers.
 
-        `key` is the Idempotency-Key of a write. By default a new key is made.
+        `key` is the Idempotency-Key of a write. By default a new key is made, unless the write is tried only once.
         """
         if (answer := await self.learn_if_due(request.seconds)) and is_busy(answer):
             return answer  # The patience was used up in asking for the members.
@@ -95,7 +95,7 @@ class Members:
             takes_key
             and self._of_volstore is not False
             and self._may_send_keys
-            and (self._learns or len(self._places) > 1)
+            and (key or self._learns or len(self._places) > 1)
         ):
             keyed = request._replace(headers={"Idempotency-Key": key or new_key(), **request.headers})
             answer = await self.repeat(keyed, harmless=None)

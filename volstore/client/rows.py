@@ -59,11 +59,14 @@ class Row(Struct, frozen=True, kw_only=True, rename=_in_the_api):
 
 
 class Claim(Struct, frozen=True, rename=_in_the_api):
-    """An allocation's right to use a volume. `mode` is 0 for reading, and 1 for writing."""
+    """A right to use a volume. `mode` is 0 for reading, and 1 for writing. Only a named claim has a `holder` and a
+    `number`, and it has no node."""
 
     allocation_id: str
     node_id: str = ""
     mode: int = 0
+    holder: str = ""
+    number: int = 0
 
 
 class MountOptions(Struct, frozen=True, rename=_in_the_api):
@@ -113,6 +116,15 @@ class Volume(Row, frozen=True, kw_only=True):
             # In such an answer, a missing value is an empty one.
             found = {"ReadClaims": {}, "WriteClaims": {}, "Capacity": 0, "Context": {}} | found
         return found
+
+
+class NamedClaim(Struct, frozen=True):
+    """A claim that this program holds. Every later claim has a higher `number`, by which storage can turn this holder
+    away. `volume` has the secrets and mount flags only if the token may also read plugins."""
+
+    holder: str
+    number: int
+    volume: Volume
 
 
 class Plugin(Row, frozen=True, kw_only=True):
