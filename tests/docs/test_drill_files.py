@@ -10,6 +10,8 @@ from tests.docs.tables import names, rows, section
 from tests.drill.recorded import recorded
 from tests.drill.results import unproven
 from volstore.drill import scenario
+from volstore.drill.game_day import report
+from volstore.drill.game_day.record import GameDay, Part, Restored
 from volstore.drill.hosts.rehearsal import HostResult
 from volstore.drill.record import Verdict
 from volstore.drill.replicated import ReplicatedResult
@@ -18,6 +20,7 @@ from volstore.drill.targets import existing
 from volstore.drill.targets.target import Fault, FaultKind
 
 PAGE = "reference/drill-files.md"
+_PARTS = (existing._Server, existing._Commands, existing._Proxy, existing._Backups)
 
 
 def first_column(title):
@@ -33,7 +36,7 @@ def test_the_keys_and_placeholders_of_the_clusters_file():
     accepted = [*existing._File.__struct_fields__, *(f"{{{name}}}" for name in placeholders)]
     assert sorted(first_column("The cluster's file")) == sorted(accepted)
     text = section(PAGE, "The cluster's file")
-    for key in (*existing._Server.__struct_fields__, *existing._Commands.__struct_fields__):
+    for key in (key for part in _PARTS for key in part.__struct_fields__):
         assert re.search(rf"\b{key} = |\[nodes\.{key}\.", text), key
     assert f'`"{existing._File([]).command_timeout}"`' in text
 
@@ -90,6 +93,19 @@ def test_the_fields_of_the_result():
     assert said["longest_outage"] == set(made["longest_outage"])
     assert said["requests"] == {*made["requests"], *made["requests"]["all"]}
     assert f"`verdict` ({', '.join(f'`{verdict}`' for verdict in Verdict)})" in section(PAGE, "For programs")
+
+
+def test_the_fields_of_the_result_of_a_game_day():
+    made = report.summary(
+        GameDay("", None, 0, 0.0, 0.0, [Part("", "")], restored=Restored("", "2027-01-01T00:00Z", 1, 1))
+    )
+    said = {
+        name: set(names(re.sub(r"\(.*?\)", "", rest)))
+        for first, rest in rows(PAGE, "The result of a game day")
+        for name in names(first)
+    }
+    assert set(said) == set(made)
+    assert (said["steps"], said["backup"]) == (set(made["steps"][0]), set(made["backup"]))
 
 
 def test_the_fields_of_the_results_of_hosts():

@@ -4,8 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from volstore.cli.drill import _target
 from volstore.drill.scenario import ScenarioError, find, read, shipped
-from volstore.drill.timeouts import fitted, throw_away_settings
+from volstore.drill.timeouts import fitted
 
 OWN = 'about = "Mine."\n[[steps]]\nfault = "pause"\ntarget = "leader"\nlasts = "2s"\n[objective]\nwhy = "a test"\n'
 
@@ -13,6 +14,7 @@ OWN = 'about = "Mine."\n[[steps]]\nfault = "pause"\ntarget = "leader"\nlasts = "
 def test_the_report_names_the_time_out_that_the_objectives_follow():
     scenario = fitted(find("leader-pause"), 2.0)
     assert (scenario.objective.write_outage, scenario.objective.read_outage) == (4, 4)
+    assert scenario.objective.application_outage == 4
     assert "election time-out is 2 s (election_timeout_max)" in scenario.about
 
 
@@ -31,24 +33,15 @@ def test_objectives_without_the_key_stay_as_written():
         assert made.about.endswith("the objectives don't depend on it.")
 
 
-@pytest.mark.parametrize(
-    ("lines", "settings", "warns"),
-    [
-        ('write_outage = "1.2s"', {"raft_multiplier": "1"}, True),
-        ('write_outage = "1.2s"\n[settings]\nraft_multiplier = 2', {"raft_multiplier": "2"}, False),
-        ('write_outage = "1.2s"\nelection_timeouts = 2', {}, False),
-        ("failed_requests = 0\nelection_timeouts = 0", {}, False),
-    ],
-)
-def test_a_scenario_for_an_earlier_release_keeps_the_time_outs_that_it_was_written_for(lines, settings, warns):
-    warnings = []
-    assert throw_away_settings(read("own", "own.toml", OWN + lines), warnings.append) == settings
-    assert bool(warnings) == warns
+def test_a_scenario_without_the_key_gets_the_installed_time_outs(tmp_path):
+    scenario = read("own", "own.toml", f'{OWN}write_outage = "1.2s"')
+    assert _target(scenario, None, tmp_path)._settings == {}
 
 
-def test_every_shipped_scenario_has_the_installed_time_outs():
-    for name in shipped():
-        assert "raft_multiplier" not in throw_away_settings(find(name), pytest.fail)
+def test_every_shipped_scenario_has_the_installed_time_outs_and_judges_the_application():
+    for scenario in map(find, shipped()):
+        assert "raft_multiplier" not in scenario.settings
+        assert scenario.objective.application_outage is not None
 
 
 def test_an_outage_that_is_not_judged_stays_so():

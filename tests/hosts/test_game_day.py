@@ -10,6 +10,7 @@ from pathlib import Path
 from tests.drill.test_guide import section
 from tests.hosts.helpers import typed
 from tests.invitations import with_tokens
+from volstore.drill.game_day.run import DRILLS
 from volstore.drill.timeouts import INSTALLED
 
 _TIMED = ("Outage of ", "No failed request")
@@ -36,21 +37,23 @@ def test_a_cluster_from_setup_passes_the_drills_of_its_printed_file(lab):
     def here(text):
         return re.sub(r"10\.0\.0\.(\d)", lambda found: hosts[int(found[1]) - 1].address, text)
 
+    typed(hosts[0], "systemctl start volstore-backup")
     commands = "".join(re.findall(r"^```sh\n(.*?)^```$", section("A game day"), re.M | re.S))
     for command in here(commands).splitlines():
         may_miss = " || [ $? = 1 ]" if "--yes-break-it" in command else ""
         lab.in_hub(f"PATH=$PWD:{Path(sys.executable).parent}:$PATH; {command}{may_miss}")
 
-    results = [json.loads(path.read_text()) for path in sorted(lab.directory.glob("volstore-drills/*/result.json"))]
-    assert {result["scenario"]: result["configuration"]["objective"]["write_outage"] for result in results} == {
-        "leader-kill": 2 * INSTALLED,
-        "leader-partition": 2 * INSTALLED,
-        "leader-pause": 2 * INSTALLED,
-        "rolling-restart": 0.6,
-    }
+    (day,) = (json.loads(path.read_text()) for path in lab.directory.glob("volstore-drills/*/result.json"))
     excused = () if os.environ.get("QUIET_MACHINE") else _TIMED
+    failed = [check for step in day["steps"] for check in step["checks"] if not check["passed"]]
+    assert [check for check in failed if not check["name"].startswith(excused)] == []
+    results = [json.loads(path.read_text()) for path in sorted(lab.directory.glob("volstore-drills/*/*/result.json"))]
+    # A missed objective of time ends the game day, so a busy machine may see only the first drills.
+    assert [result["scenario"] for result in results] == list(DRILLS)[: len(results) if failed else None]
+    assert failed or day["backup"]["address"].startswith("/var/lib/volstore-backups/")
     for result in results:
-        assert [check for check in result["checks"] if not (check["passed"] or check["name"].startswith(excused))] == []
+        allowed = 0.6 if result["scenario"] == "rolling-restart" else 2 * INSTALLED
+        assert result["configuration"]["objective"]["write_outage"] == allowed
         assert {fault["verdict"] for fault in result["faults"]} == {"proven"}
         assert f"election time-out is {INSTALLED:g} s" in result["about"]
         assert len({event["node"] for event in result["events"] if event["what"] == "leader"} - {None}) > 1

@@ -7,10 +7,13 @@ import json
 import os
 import re
 import secrets
+import shlex
 import signal
 import time
+from contextlib import contextmanager
 from dataclasses import asdict, replace
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -27,13 +30,14 @@ from volstore.drill.hosts.scenarios import HostScenario
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterator, Sequence
 
-    from volstore.drill.record import Check
+    from volstore.drill.record import Check, Result
     from volstore.drill.scenario import Scenario, Step
     from volstore.drill.targets.target import Fault, Target
 
 
 DEFAULT_SCENARIO = "leader-kill"
 REPLICATED = "replicated-failover"
+GAME_DAY = "game-day"
 REPORTS = "volstore-drills"
 _DRAWN = "any server"
 _INTERRUPTED = {signal.SIGINT: 130, signal.SIGTERM: 143}
@@ -42,7 +46,11 @@ _INTERRUPTED = {signal.SIGINT: 130, signal.SIGTERM: 143}
 def _complete_scenario(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
     from volstore.drill.scenario import shipped
 
-    return [CompletionItem(name) for name in (*shipped(), *HOST_SCENARIOS, REPLICATED) if name.startswith(incomplete)]
+    return [
+        CompletionItem(name)
+        for name in (*shipped(), *HOST_SCENARIOS, REPLICATED, GAME_DAY)
+        if name.startswith(incomplete)
+    ]
 
 
 @click.command(
@@ -51,6 +59,7 @@ def _complete_scenario(ctx: click.Context, parameter: click.Parameter, incomplet
     examples=[
         "volstore drill --list",
         "volstore drill leader-kill",
+        "volstore drill game-day",
         "volstore drill host-failover",
         "volstore drill --print-cluster > cluster.toml",
     ],
@@ -106,6 +115,9 @@ def drill(
     The drill observes each fault. It fails if a command had no effect or struck another server, and reports a fault
     that it can't see as unproven.
 
+    game-day runs five drills in order, and stops at the first failure. It then restores the latest registry backup into
+    a throw-away cluster that can reach nothing, compares that with the real registry, and writes one report.
+
     --print-cluster asks the cluster of the current context, so run it as root on a server. The file has your token, and
     commands for kill, restart, pause and partition, which need ssh and sudo.
 
@@ -124,7 +136,6 @@ def drill(
     """
     from volstore.drill.faults.injector import provide
     from volstore.drill.scenario import ScenarioError, find, why_impossible
-    from volstore.drill.targets.target import TargetError
 
     if listed:
         _list()
@@ -156,6 +167,11 @@ def drill(
         raise click.UsageError(
             f"--cluster breaks {cluster} on purpose: give --yes-break-it, or --dry-run to see what would be done"
         )
+    drawn = secrets.randbelow(10**9) if seed is None else seed
+    if scenario == GAME_DAY:
+        if minutes is not None:
+            raise click.UsageError(f"--minutes is for scenarios with a gauntlet; {GAME_DAY} has fixed steps")
+        return _game_day(nodes or 3, cluster, drawn, folder or _folder(scenario), dry_run=dry_run, as_json=as_json)
     try:
         chosen = find(scenario)
     except ScenarioError as error:
@@ -167,12 +183,8 @@ def drill(
         raise click.UsageError(f"{chosen.name}: {why}; give another --local")
     if cluster is None and not dry_run and (installed := provide(chosen.faults())):
         complain(f"Installed {', '.join(installed)}, which {chosen.name} needs")
-    drawn = secrets.randbelow(10**9) if seed is None else seed
     where = folder or _folder(chosen.name)
-    try:
-        target = _target(chosen, cluster, where)
-    except TargetError as error:
-        raise click.UsageError(str(error)) from None
+    target = _target(chosen, cluster, where)
     if dry_run:
         _plan(chosen, target)
         return 0
@@ -191,10 +203,12 @@ def _list() -> None:
     rows = []
     for scenario in map(find, shipped()):
         objective = fitted(scenario, INSTALLED).objective
-        rows.append([scenario.name, *(_most(limit) for limit in (objective.write_outage, objective.read_outage))])
-    rows += [[scenario.name, _most(scenario.outage), _most(None)] for scenario in HOST_SCENARIOS.values()]
-    rows.append([REPLICATED, _most(None), _most(None)])
-    table(["Scenario", "Write outage", "Read outage"], rows)
+        limits = (objective.write_outage, objective.read_outage, objective.application_outage)
+        rows.append([scenario.name, *map(_most, limits)])
+    rows += [[scenario.name, *map(_most, (scenario.outage, None, None))] for scenario in HOST_SCENARIOS.values()]
+    rows.append([REPLICATED, *map(_most, (None, None, None))])
+    rows.append([GAME_DAY, *["as in its drills"] * 3])
+    table(["Scenario", "Write outage", "Read outage", "Application's outage"], rows)
 
 
 def _print_cluster() -> None:
@@ -205,8 +219,9 @@ def _print_cluster() -> None:
 
     try:
         connection = from_environment(os.environ, {}, contexts.in_use(os.environ, {}))
-        peers = SyncClient(connection, patience=0).get("/v1/operator/node")["peers"]
-        echo(printed_file(connection, [peer["server"] for peer in peers]))
+        said = SyncClient(connection, patience=0).get("/v1/operator/node")
+        members, backup_to = [peer["server"] for peer in said["peers"]], (said["schedule"] or {}).get("to", "")
+        echo(printed_file(connection, members, backup_to, is_encrypted=bool(said["backup_key"])))
     except ClientError as error:
         raise Failed(f"Error: the cluster can't be asked: {error}; run this as root on one of its servers") from None
     except TargetError as error:
@@ -220,11 +235,14 @@ def _most(seconds: float | None) -> str:
 def _target(scenario: Scenario, cluster: Path | None, folder: Path) -> Target:
     from volstore.drill.targets.existing import ExistingTarget
     from volstore.drill.targets.local import LocalTarget
-    from volstore.drill.timeouts import throw_away_settings
+    from volstore.drill.targets.target import TargetError
 
-    if cluster is not None:
-        return ExistingTarget(cluster, complain)
-    return LocalTarget(scenario.nodes, folder, scenario.faults(), throw_away_settings(scenario, complain))
+    try:
+        if cluster is not None:
+            return ExistingTarget(cluster, complain)
+        return LocalTarget(scenario.nodes, folder, scenario.faults(), scenario.settings)
+    except TargetError as error:
+        raise click.UsageError(str(error)) from None
 
 
 def _possible(scenario: Scenario, target: Target) -> Iterator[tuple[Step, list[Fault]]]:
@@ -246,6 +264,8 @@ def _plan(scenario: Scenario, target: Target) -> None:
     echo(f"{scenario.name} on {target.describe()}: {scenario.about}")
     if count := scenario.objective.election_timeouts:
         echo(f"Faults of the leader last longer than shown, by up to {count} of the cluster's election time-outs.")
+    if scenario.objective.application_outage is not None:
+        echo("A fault that silences a server lasts until the application gets answers, or has missed its objective.")
     for step, faults in _possible(scenario, target):
         lasts = f" for {format_duration(step.lasts)}" if step.lasts else ""
         if step.kind is None:
@@ -267,54 +287,139 @@ def _must_be_possible(scenario: Scenario, target: Target) -> None:
     """
     from volstore.drill.run import possible
 
+    found = _obstacles(scenario, target)
+    if found or (scenario.gauntlet is not None and not possible(scenario.gauntlet, target)):
+        raise click.UsageError(f"{scenario.name} is impossible on {target.describe()}: {found}")
+
+
+def _obstacles(scenario: Scenario, target: Target) -> str:
+    """Say why the scenario's fixed faults are impossible here, or return "" if all are possible."""
     found = {
         f"{fault.kind}: {why}"
         for step, faults in _possible(scenario, target)
         for fault in faults
         if step.target != _DRAWN and (why := target.cannot(fault))
     }
-    if found or (scenario.gauntlet is not None and not possible(scenario.gauntlet, target)):
-        raise click.UsageError(f"{scenario.name} is impossible on {target.describe()}: {'; '.join(sorted(found))}")
+    return "; ".join(sorted(found))
 
 
 def _run(scenario: Scenario, target: Target, seed: int, minutes: float | None, folder: Path, as_json: bool) -> int:
+    from volstore.drill.report import summary
+
+    with _could_not_run():
+        result = _interruptibly(
+            lambda: _rehearse(target, seed, scenario, folder, minutes=minutes, as_json=as_json), folder
+        )
+    if as_json:
+        print_json(summary(result))
+    else:
+        _tell(result.scenario, result.checks, result.passed, folder / "report.html")
+    return 0 if result.passed else 1
+
+
+async def _rehearse(
+    target: Target,
+    seed: int,
+    scenario: Scenario,
+    folder: Path,
+    *,
+    as_json: bool,
+    minutes: float | None = None,
+    lent: bool = False,
+) -> Result:
+    """Run one drill, show its progress, and write its record and its report into `folder`."""
     from rich.console import Console
 
-    from volstore.drill.load import LoadFailed
     from volstore.drill.progress import Progress
     from volstore.drill.record import Recording
     from volstore.drill.report import html, markdown, summary
     from volstore.drill.run import rehearse
-    from volstore.drill.targets.target import TargetError
 
     about = {"scenario": scenario.name, "target": target.describe(), "seed": seed, "started": time.time()}
+    await asyncio.to_thread(folder.mkdir, parents=True, exist_ok=True)
+    with (
+        Recording(folder / "requests.jsonl", about) as recording,
+        Progress(None if as_json else Console(), f"volstore drill {scenario.name}, seed {seed}") as progress,
+    ):
+        result = await rehearse(scenario, target, seed, progress, minutes=minutes, note=recording.note, lent=lent)
+    _write_report(folder, html(result), markdown(result), summary(result))
+    return result
+
+
+def _write_report(folder: Path, html: str, markdown: str, summary: dict[str, Any]) -> None:
+    for name, text in (
+        ("report.html", html),
+        ("report.md", markdown),
+        ("result.json", json.dumps(summary, indent=2) + "\n"),
+    ):
+        (folder / name).write_text(text, encoding="utf-8")
+
+
+@contextmanager
+def _could_not_run() -> Iterator[None]:
+    from volstore.drill.load import LoadFailed
+    from volstore.drill.targets.target import TargetError
+
     try:
-        folder.mkdir(parents=True, exist_ok=True)
-        with (
-            Recording(folder / "requests.jsonl", about) as recording,
-            Progress(None if as_json else Console(), f"volstore drill {scenario.name}, seed {seed}") as progress,
-        ):
-            result = _interruptibly(
-                lambda: rehearse(scenario, target, seed, progress, minutes=minutes, note=recording.note), folder
-            )
+        yield
     except (TargetError, LoadFailed) as error:
         raise Failed(f"the drill could not run: {error}") from None
     except OSError as error:
         # An error about a whole folder may have neither a file's name nor a system's error text.
         reason = f"{error.filename or ''} {error.strerror}" if error.strerror else str(error)
         raise Failed(f"the drill could not run: {reason}") from None
-    made = summary(result)
-    for name, text in (
-        ("report.html", html(result)),
-        ("report.md", markdown(result)),
-        ("result.json", json.dumps(made, indent=2) + "\n"),
-    ):
-        (folder / name).write_text(text, encoding="utf-8")
+
+
+def _game_day(nodes: int, cluster: Path | None, seed: int, folder: Path, *, dry_run: bool, as_json: bool) -> int:
+    from volstore.drill.faults.injector import provide
+    from volstore.drill.game_day import report
+    from volstore.drill.game_day.run import play, scenarios
+
+    if nodes < 3:
+        raise click.UsageError(f"{GAME_DAY} needs 3 servers at least, so that one of them may fail")
+    drills = [replace(scenario, nodes=nodes) for scenario in scenarios()]
+    together = replace(drills[0], steps=tuple(step for scenario in drills for step in scenario.steps))
+    if cluster is None and not dry_run and (installed := provide(together.faults())):
+        complain(f"Installed {', '.join(installed)}, which {GAME_DAY} needs")
+    target = _target(together, cluster, folder)
+    if dry_run:
+        for scenario in drills:
+            _plan(scenario, target)
+        echo(f"Then the newest backup in {_place(target)} is restored into a throw-away cluster, and compared.")
+        return 0
+    if cluster is not None:
+        _must_be_possible(replace(together, name=GAME_DAY), target)
+    # A newcomer without root sees the rest, and the verdict says what is missing.
+    impossible = {scenario.name: _obstacles(scenario, target) for scenario in drills}
+    drill = partial(_rehearse, target, seed, as_json=as_json, lent=True)
+    tell = complain if as_json else echo
+    with _could_not_run():
+        folder.mkdir(parents=True, exist_ok=True)
+        day = _interruptibly(
+            lambda: play(
+                drills, target, seed, folder, drill, tell, is_throw_away=cluster is None, impossible=impossible
+            ),
+            folder,
+        )
+        _write_report(folder, report.html(day), report.markdown(day), report.summary(day))
     if as_json:
-        print_json(made)
+        print_json(report.summary(day))
     else:
-        _tell(result.scenario, result.checks, result.passed, folder / "report.html")
-    return 0 if result.passed else 1
+        echo()
+        table(["Step", "Result"], [[part.name, part.outcome] for part in day.parts])
+        for check in (check for part in day.parts for check in part.checks if not check.passed):
+            for line in (f"{check.name}: {check.detail}", *(f"  {line}" for line in check.history)):
+                echo(line)
+        for line in ("", *report.verdict(day), ""):
+            echo(line)
+        echo(f"{GAME_DAY} {'passed' if day.passed else 'FAILED'}; the report is {folder / 'report.html'}")
+    return 0 if day.passed else 1
+
+
+def _place(target: Target) -> str:
+    if (backups := target.backups) is None:
+        return "the place under [backups] (a throw-away cluster saves its own backup)"
+    return backups.place + "".join(f", through {shlex.join(words)}" for words in backups.through.values())
 
 
 def _run_on_hosts(scenario: HostScenario, folder: Path, *, dry_run: bool, as_json: bool) -> int:

@@ -75,8 +75,8 @@ async def rest(seconds: float, ended: asyncio.Event) -> None:
 WRITES_PER_SECOND = 140.0
 """All clients together send at most this many writes per second, until FIRST_WRITES is reached."""
 FIRST_WRITES = 6000
-"""The rate halves after this many writes, because the servers store at most 50,000 Idempotency-Keys of one caller, each
-for ten minutes.
+"""The rate drops to a third after this many writes, because the servers store at most 50,000 Idempotency-Keys of one
+caller, each for ten minutes, and the probe needs some of them.
 """
 _ATTEMPTS = 3
 _STALE_EVERY = 0.2
@@ -148,7 +148,7 @@ class Load:
         WRITES_PER_SECOND.
         """
         share = sum(weight for kind, weight in self.mix.items() if kind.writes) / sum(self.mix.values())
-        rate = WRITES_PER_SECOND if self.writes < FIRST_WRITES else WRITES_PER_SECOND / 2
+        rate = WRITES_PER_SECOND if self.writes < FIRST_WRITES else WRITES_PER_SECOND / 3
         return max(self.settings.pause, len(self._servers) * self.settings.clients * share / rate)
 
     # Life cycle.

@@ -179,6 +179,38 @@ class Outage:
     seconds: float
     node: str | None = None
     """The server whose clients saw the outage, or None if the clients of all servers did."""
+    apart: float = field(default=0.0, compare=False)
+    """The longest time without an answer on any server, whether or not a client waited. An outage of this length may
+    have gone unseen."""
+
+
+class Way(StrEnum):
+    """How the probe reaches the cluster."""
+
+    CLIENT = "client"
+    PROXY = "proxy"
+
+
+class Call(StrEnum):
+    """What the probe does."""
+
+    WRITE = "write"
+    READ = "read"
+    WATCH = "watch"
+
+
+@dataclass(frozen=True, slots=True)
+class Wait:
+    """The probe's longest wait for one kind of call after the fault with this `number`, which counts from 1. `answers`
+    counts all successful calls of that kind until the next fault."""
+
+    number: int
+    fault: str
+    way: Way
+    call: Call
+    start: float
+    seconds: float
+    answers: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -220,6 +252,47 @@ class Proof:
 
 
 @dataclass(frozen=True, slots=True)
+class ServerFacts:
+    name: str
+    url: str
+    version: str
+
+
+@dataclass(frozen=True, slots=True)
+class Facts:
+    """Which cluster was drilled, and by whom. `behind_proxy` names the servers that answered through the proxy."""
+
+    cluster_id: str
+    servers: list[ServerFacts]
+    run_by: str
+    proxy: str = ""
+    behind_proxy: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True)
+class OwnVolumes:
+    """What became of the volumes outside the drill's namespace, of which there were `before`.
+
+    `changed` has a line for each that another client changed or removed, and `harmed` for each other difference.
+    """
+
+    before: int
+    added: int = 0
+    changed: list[str] = field(default_factory=list)
+    harmed: list[str] = field(default_factory=list)
+
+    @property
+    def check(self) -> Check:
+        name = "The drill leaves the owner's volumes alone"
+        if self.harmed:
+            return Check(name, False, "some were harmed, or couldn't be read afterwards", self.harmed[:10])
+        detail = f"{self.before - len(self.changed):,} of {self.before:,} are unchanged"
+        if self.changed or self.added:
+            detail += f"; other clients changed or removed {len(self.changed):,} meanwhile, and added {self.added:,}"
+        return Check(name, True, detail, self.changed[:10])
+
+
+@dataclass(frozen=True, slots=True)
 class Result:
     """The result of a drill, for the report."""
 
@@ -241,6 +314,9 @@ class Result:
     checks: list[Check]
     absences: list[Absence] = field(default_factory=list)
     proofs: list[Proof] = field(default_factory=list)
+    waits: list[Wait] = field(default_factory=list)
+    facts: Facts | None = None
+    own: OwnVolumes | None = None
 
     @property
     def passed(self) -> bool:

@@ -15,14 +15,18 @@ from importlib.metadata import version
 from random import Random
 from typing import Any, Protocol
 
+from volstore.common.quorum import may_fail
+from volstore.drill.checks.application import felt
 from volstore.drill.checks.final_state import Final, read_finals
 from volstore.drill.checks.outage import outages
 from volstore.drill.checks.promises import judge
 from volstore.drill.checks.proofs import prove, took_effect
 from volstore.drill.exchange import Exchange
+from volstore.drill.facts import list_own, own_since, read_facts
 from volstore.drill.faults.witness import Witness
 from volstore.drill.load import Load
-from volstore.drill.record import Check, Event, Moment, Proof, Request, Result, Verdict
+from volstore.drill.probe import Probe
+from volstore.drill.record import Check, Event, Moment, OwnVolumes, Proof, Request, Result, Verdict
 from volstore.drill.scenario import Gauntlet, Scenario, Step, chosen, draw, fault_of
 from volstore.drill.targets.target import Fault, FaultKind, Target, TargetError, TargetServer
 from volstore.drill.timeouts import fitted, read_timeout
@@ -112,7 +116,9 @@ def conclude(
     started: float,
     seconds: float,
     load: Load,
+    probe: Probe,
     finals: Sequence[Final],
+    own: OwnVolumes,
     events: list[Event],
     recoveries: Sequence[Recovery],
     proofs: Sequence[Proof],
@@ -125,7 +131,8 @@ def conclude(
     faults = [event for event in events if event.what == "fault"]
     assert load.ended is not None
     found = outages(load.requests, faults, load.absences, load.ended)
-    checks = judge(load.requests, finals, found, scenario.objective, load.absences, load.left_out)
+    checks = felt(probe.waits, probe.errors, probe.ways, len(faults), scenario.objective.application_outage)
+    checks += judge(load.requests, finals, found, scenario.objective, load.absences, load.left_out)
     return Result(
         scenario=scenario.name,
         about=scenario.about,
@@ -150,8 +157,10 @@ def conclude(
         events=events,
         outages=found,
         absences=list(load.absences),
-        checks=[*checks, took_effect(proofs), healthy_again(recoveries), carried_out(ended_early)],
+        checks=[*checks, own.check, took_effect(proofs), healthy_again(recoveries), carried_out(ended_early)],
         proofs=list(proofs),
+        waits=probe.waits,
+        own=own,
     )
 
 
@@ -201,21 +210,22 @@ async def rehearse(
     *,
     minutes: float | None = None,
     note: Callable[[Request | Event], None] = lambda _: None,
+    lent: bool = False,
 ) -> Result:
     """Run `scenario` on `target`. `minutes` overrides the duration of a gauntlet. `note` is called with each request
-    and event.
+    and event. A target that is `lent` is started and stopped by the caller.
 
     Raises TargetError or LoadFailed if the drill can't begin. Later failures are part of the result. In every case,
     including cancellation, all faults are healed and the cluster is stopped.
     """
-    drill = _Drill(scenario, target, seed, progress, note)
+    drill = _Drill(scenario, target, seed, progress, note, lent)
     try:
         result = await drill.run(minutes)
     except BaseException as error:
-        if failures := await _finish(drill.end()):
+        if failures := await finish(drill.end()):
             raise TargetError("; ".join([str(error) or "interrupted", *failures])) from error
         raise
-    failures = await _finish(drill.end())
+    failures = await finish(drill.end())
     left = [Check("Everything was healed", False, "; ".join(failures))] if failures else []
     return replace(result, checks=[*result.checks, *left])
 
@@ -229,7 +239,7 @@ def possible(gauntlet: Gauntlet, target: Target) -> list[FaultKind]:
     ]
 
 
-async def _finish[T](ending: Coroutine[Any, Any, T]) -> T:
+async def finish[T](ending: Coroutine[Any, Any, T]) -> T:
     """Run `ending` to its end even if this task is cancelled, because a second Ctrl-C must not leave
     anything broken.
     """
@@ -263,12 +273,14 @@ class _Drill:
         seed: int,
         progress: Watcher,
         note: Callable[[Request | Event], None],
+        lent: bool,
     ) -> None:
         self.scenario = scenario
         self.target = target
         self.seed = seed
         self.progress = progress
         self._note = note
+        self._lent = lent
         self._random = Random(seed)
         self._began = time.monotonic()
         self._started = time.time()
@@ -278,6 +290,7 @@ class _Drill:
         self._recoveries: list[Recovery] = []
         self._ended_early = ""
         self._load: Load | None = None
+        self._probe: Probe | None = None
         self._exchange: Exchange | None = None
         self._ticking: asyncio.Task[None] | None = None
 
@@ -287,9 +300,11 @@ class _Drill:
     # Phases.
 
     async def run(self, minutes: float | None) -> Result:
-        self._phase("starting the cluster")
-        await self.target.start()
+        if not self._lent:
+            self._phase("starting the cluster")
+            await self.target.start()
         self._exchange = Exchange(self.target.access)
+        facts, owned = await read_facts(self._exchange, self.target), await list_own(self._exchange, self.target)
         timeout = await read_timeout(self._exchange, self.target.nodes)
         self.scenario = fitted(self.scenario, timeout)
         self._happened(Event(self.now(), "note", f"the election time-out is {timeout:g} s"))
@@ -304,6 +319,8 @@ class _Drill:
         self._phase("waiting for a steady load")
         await load.start()
         self._ticking = asyncio.create_task(self._tick(load), name="progress")
+        self._probe = probe = Probe(self.target, load.prefix, self.scenario.objective.application_outage, self.now)
+        await probe.start()
         await load.steady()
         try:
             for step in self._steps(minutes):
@@ -315,6 +332,8 @@ class _Drill:
             self._ended_early = str(error)
             self._happened(Event(self.now(), "note", f"the drill ends early: {error}"))
             await self._heal_standing(load, at_last=True)
+        await probe.outlast()
+        await probe.stop()
         # The silence of clients that have stopped is no outage.
         self._ticking.cancel()
         self.progress.tick(replace(load.rates(), write_silence=0.0, read_silence=0.0))
@@ -322,9 +341,11 @@ class _Drill:
         await load.stop()
         self._phase("reading the final state of every server")
         finals = await read_finals(self.target.nodes, self.target.access, load.prefix)
+        own = await own_since(owned, self._exchange, self.target)
         seconds = self.now()
         self._phase("checking the promises")
-        result = await asyncio.to_thread(self._result, load, finals, seconds)
+        result = await asyncio.to_thread(self._result, load, probe, finals, own, seconds)
+        result = replace(result, facts=facts)
         if not result.passed:
             self._happened(Event(self.now(), "note", await self.target.keep()))
         return result
@@ -340,13 +361,16 @@ class _Drill:
             try:
                 for standing in self._standing:
                     await standing.witness.stop()
+                if self._probe is not None:
+                    await self._probe.stop()
                 if self._load is not None:
                     await self._load.stop(at_once=True)
                 if self._exchange is not None:
                     await self._exchange.close()
             finally:
                 self.progress.phase("cleaning up")
-                await self.target.stop()
+                if not self._lent:
+                    await self.target.stop()
         return failures
 
     # Steps.
@@ -410,6 +434,8 @@ class _Drill:
         if why := self.target.cannot(fault):
             raise TargetError(f"{fault} is impossible: {why}")
         assert self._exchange is not None
+        assert self._probe is not None
+        await self._probe.aim(str(fault), fault.nodes[0])
         standing = _Standing(fault, Witness(fault, self.target.nodes, self._exchange, self.now))
         await standing.witness.begin(self._silent())
         for other in self._standing:
@@ -432,6 +458,10 @@ class _Drill:
         """Heal a fault, wait until the cluster is healthy, and judge what was seen of the fault. From then on the
         servers should answer again."""
         fault, names = standing.fault, standing.fault.nodes
+        assert self._probe is not None
+        has_majority = len(self._silent()) <= may_fail(len(self.target.nodes))
+        if standing.is_done and fault.kind.silences and not fault.kind.momentary and has_majority:
+            await self._probe.outlast()
         await (standing.witness.healing() if standing.is_done else standing.witness.stop())
         await self.target.heal(fault)
         self._standing.remove(standing)
@@ -480,7 +510,7 @@ class _Drill:
             self.progress.tick(load.rates())
             await asyncio.sleep(_TICK)
 
-    def _result(self, load: Load, finals: list[Final], seconds: float) -> Result:
+    def _result(self, load: Load, probe: Probe, finals: list[Final], own: OwnVolumes, seconds: float) -> Result:
         return conclude(
             self.scenario,
             self.target.describe(),
@@ -489,7 +519,9 @@ class _Drill:
             self._started,
             seconds,
             load,
+            probe,
             finals,
+            own,
             self._events,
             self._recoveries,
             self._proofs,

@@ -63,14 +63,16 @@ class Objective:
 
     None means that there is no limit, for example when all servers are down. `why` is the reason for these values,
     which the verdict shows. An outage may also last for `election_timeouts` times the cluster's election_timeout_max.
-    That number is None if the file's [objective] lacks the key, as all files for release 0.4.0 do.
+
+    `application_outage` is the limit of the probe, and the other outages are those of the load on single servers.
     """
 
     write_outage: float | None
     read_outage: float | None
     failed_requests: int | None
     why: str
-    election_timeouts: int | None = 0
+    election_timeouts: int = 0
+    application_outage: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -316,10 +318,11 @@ def _fault_kind(table: _Table, key: str, value: object) -> FaultKind:
 
 
 def _objective(table: _Table) -> Objective:
-    table.known("write_outage", "read_outage", "election_timeouts", "failed_requests", "why")
+    outages = ("application_outage", "write_outage", "read_outage")
+    table.known(*outages, "election_timeouts", "failed_requests", "why")
     timeouts = table.count("election_timeouts", 0, least=0, most=100)
-    if timeouts and not (table.given("write_outage") or table.given("read_outage")):
-        raise table.wrong("election_timeouts", "it raises write_outage and read_outage, so give one of them too")
+    if timeouts and not any(map(table.given, outages)):
+        raise table.wrong("election_timeouts", f"it raises {', '.join(outages)}, so give one of them too")
     return Objective(
         write_outage=table.time("write_outage") if table.given("write_outage") else None,
         read_outage=table.time("read_outage") if table.given("read_outage") else None,
@@ -327,7 +330,8 @@ def _objective(table: _Table) -> Objective:
             table.count("failed_requests", 0, least=0, most=10**9) if table.given("failed_requests") else None
         ),
         why=table.text("why") if table.content else "the scenario has no [objective]",
-        election_timeouts=timeouts if table.given("election_timeouts") or not table.content else None,
+        election_timeouts=timeouts,
+        application_outage=table.time("application_outage") if table.given("application_outage") else None,
     )
 
 

@@ -2,31 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 
-from volstore.agent.config import RAFT_TIMES, SETUP_RAFT_MULTIPLIER, multiplied_times
+from volstore.agent.config import SETUP_RAFT_MULTIPLIER, multiplied_times
 from volstore.drill.exchange import Exchange
 from volstore.drill.scenario import Scenario
 from volstore.drill.targets.target import TargetError, TargetServer
 
 _SETTING = "election_timeout_max"
+_LEADS = ("leader", "each")
+"""These targets strike the leader."""
 
 
 INSTALLED = multiplied_times(SETUP_RAFT_MULTIPLIER)[_SETTING]
 """The longest time that a server from `volstore setup` waits for a silent leader, in seconds."""
-
-
-def throw_away_settings(scenario: Scenario, warn: Callable[[str], None]) -> Mapping[str, str]:
-    """Return the settings of the scenario's throw-away cluster. Objectives that don't mention election time-outs were
-    chosen for the servers' default time-outs, and no cluster could meet them with the longer time-outs of setup."""
-    if scenario.objective.election_timeouts is not None or scenario.settings.keys() & {"raft_multiplier", *RAFT_TIMES}:
-        return scenario.settings
-    warn(
-        "Warning: the servers get shorter time-outs than `volstore setup` installs, because the scenario's [objective] "
-        "lacks election_timeouts. To drill with the installed time-outs, add election_timeouts = 2 there."
-    )
-    return {**scenario.settings, "raft_multiplier": "1"}
 
 
 async def read_timeout(exchange: Exchange, servers: Sequence[TargetServer]) -> float:
@@ -48,23 +38,21 @@ def fitted(scenario: Scenario, timeout: float) -> Scenario:
     """
     objective = scenario.objective
     found = f"This cluster's election time-out is {timeout:g} s ({_SETTING})"
-    judged = [outage for outage in (objective.write_outage, objective.read_outage) if outage is not None]
+    outages = (objective.application_outage, objective.write_outage, objective.read_outage)
+    judged = [outage for outage in outages if outage is not None]
     if not (objective.election_timeouts and judged):
         return replace(scenario, about=f"{scenario.about} {found}; the objectives don't depend on it.")
     allowed = round(objective.election_timeouts * timeout, 3)
     more = max(0.0, allowed - min(judged))
     rule = f"{objective.election_timeouts} times that" + ("" if allowed >= max(judged) else ", or more")
+    application, write, read = (None if outage is None else max(outage, allowed) for outage in outages)
     gauntlet = scenario.gauntlet
     return replace(
         scenario,
         about=f"{scenario.about} {found}, and the objectives allow an outage of {rule}.",
-        objective=replace(
-            objective,
-            write_outage=None if objective.write_outage is None else max(objective.write_outage, allowed),
-            read_outage=None if objective.read_outage is None else max(objective.read_outage, allowed),
-        ),
+        objective=replace(objective, application_outage=application, write_outage=write, read_outage=read),
         steps=tuple(
-            replace(step, lasts=round(step.lasts + more, 3)) if step.lasts and step.target == "leader" else step
+            replace(step, lasts=round(step.lasts + more, 3)) if step.lasts and step.target in _LEADS else step
             for step in scenario.steps
         ),
         load=replace(scenario.load, timeout=round(scenario.load.timeout + more, 3)),

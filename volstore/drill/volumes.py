@@ -28,7 +28,7 @@ OPERATIONS = 60
 """After this many operations a volume is replaced by a new one, because the time to check a history grows faster than
 its length.
 """
-_VALUE = "value"
+VALUE = "value"
 _TIMEOUT = 5.0
 _TRY_EVERY = 0.1
 _PROBE_SECONDS = 3.0
@@ -62,15 +62,15 @@ def volume_body(volume: str, value: str) -> bytes:
 
     The value goes into the volume's context, because the name of an existing volume can't change.
     """
-    return msgspec.json.encode({"Volumes": [_volume(volume, value)]})
+    return msgspec.json.encode({"Volumes": [volume_fields(volume, value)]})
 
 
-def _volume(volume: str, value: str) -> dict[str, Any]:
+def volume_fields(volume: str, value: str) -> dict[str, Any]:
     """The volume has no external ID, because the cluster would otherwise keep it in the bin after the drill."""
     return {
         "ID": volume,
         "Name": volume,
-        "Context": {_VALUE: value},
+        "Context": {VALUE: value},
         "PluginID": PLUGIN,
         "AccessMode": "single-node-writer",
         "AttachmentMode": "file-system",
@@ -79,7 +79,7 @@ def _volume(volume: str, value: str) -> dict[str, Any]:
 
 def value_of(volume: Answer) -> str | None:
     """Return the value from the answer to a read of a volume."""
-    value = volume.json()["Context"].get(_VALUE)
+    value = volume.json()["Context"].get(VALUE)
     return value if isinstance(value, str) else None
 
 
@@ -136,7 +136,7 @@ async def prepare(exchange: Exchange, servers: Sequence[TargetServer], seconds: 
     namespace = {"Name": NAMESPACE, "Description": "Volumes of volstore drill, which removes them"}
     bodies: list[tuple[str, dict[str, Any]]] = [(f"/v1/namespace/{NAMESPACE}", namespace), (f"/v1/node/{NODE}", report)]
     for start in range(0, filling, _IN_ONE_BODY):
-        volumes = [_volume(f"filling-{n}", "") for n in range(start, min(start + _IN_ONE_BODY, filling))]
+        volumes = [volume_fields(f"filling-{n}", "") for n in range(start, min(start + _IN_ONE_BODY, filling))]
         bodies.append((f"/v1/volume/csi/filling-{start}?namespace={NAMESPACE}", {"Volumes": volumes}))
     if filling:  # The node may have gone down meanwhile, because it sends no heartbeats yet.
         bodies.append((f"/v1/node/{NODE}", report))

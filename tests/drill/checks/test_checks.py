@@ -55,6 +55,14 @@ def test_an_outage_that_was_not_measured_misses_its_objective() -> None:
     assert not checks["Outage of writes at most 1 s"].passed
 
 
+@pytest.mark.parametrize(("apart", "passed"), [(0.9, True), (1.1, False)])
+def test_an_objective_is_missed_if_a_longer_outage_could_have_hidden_between_the_samples(apart, passed) -> None:
+    outages = (Outage("pause of s1", "reads", 3.0, 0.079, "s2", apart),)
+    checks = History().judged(holds(), outages=outages, objective=Objective(None, 1.0, None, "why"))
+    check = checks["Outage of reads at most 1 s"]
+    assert (check.passed, "too few samples" in check.detail) == (passed, not passed)
+
+
 def test_a_figure_that_is_not_judged_is_shown_all_the_same() -> None:
     outages = (Outage("kill of s1", "reads", 3.0, 7.0, None),)
     check = History().judged(holds(), outages=outages, objective=ANY)["Outage of reads"]

@@ -99,7 +99,7 @@ def test_a_claim_without_an_answer_may_have_been_taken_or_not(history, holder):
 def test_a_claim_of_a_taken_volume_is_an_answer_and_no_outage(history, reason, seconds):
     history.answered(Kind.CLAIM, 409, allocation="A", reason=reason)
     history.register("v2", 2)
-    writes, _ = outages(history.requests, [Event(0.0, "fault", "kill")], [], 3.5)
+    (writes,) = outages(history.requests, [Event(0.0, "fault", "kill")], [], 3.5)
     assert writes.seconds == seconds
 
 

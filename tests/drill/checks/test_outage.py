@@ -109,6 +109,16 @@ def test_each_fault_has_its_own_outage_until_the_next_one() -> None:
     assert [one.seconds for one in found] == pytest.approx([1.0, 2.5])
 
 
+def test_a_kind_of_request_that_was_never_sent_has_no_outage_instead_of_a_short_one() -> None:
+    requests = [*steady(0, 20), *steady(0, 20, kind=Kind.READ_STALE)]
+    assert [one.what for one in outages(requests, [KILL], [], 20.0)] == ["writes"]
+
+
+def test_a_time_in_which_nobody_asked_is_noted() -> None:
+    found = longest([*steady(0, 10), *steady(12, 20)])
+    assert (found.seconds, found.apart) == pytest.approx((0.01, 2.01))
+
+
 def test_without_faults_there_are_no_outages() -> None:
     assert outages(steady(0, 9), [], [], 10.0) == []
 
@@ -116,7 +126,7 @@ def test_without_faults_there_are_no_outages() -> None:
 TIMES = st.tuples(st.floats(0, 20), st.floats(0, 8), st.sampled_from(["s1", "s2"]), st.sampled_from(Outcome))
 
 
-@given(st.lists(TIMES, max_size=20), st.lists(st.tuples(st.floats(0, 20), st.floats(0, 5)), max_size=2))
+@given(st.lists(TIMES, min_size=1, max_size=20), st.lists(st.tuples(st.floats(0, 20), st.floats(0, 5)), max_size=2))
 def test_an_outage_lies_between_its_fault_and_the_end(
     times: list[tuple[float, float, str, Outcome]], absent: list[tuple[float, float]]
 ) -> None:
@@ -127,7 +137,7 @@ def test_an_outage_lies_between_its_fault_and_the_end(
     assert found.start + found.seconds <= 20.0 + 1e-9
 
 
-@given(st.lists(TIMES, max_size=20), st.floats(10, 20))
+@given(st.lists(TIMES, min_size=1, max_size=20), st.floats(10, 20))
 def test_one_more_answer_never_makes_an_outage_longer(
     times: list[tuple[float, float, str, Outcome]], at: float
 ) -> None:

@@ -14,7 +14,7 @@ from volstore.drill.report import markdown
 def test_a_comment_begins_with_the_verdict_and_has_every_promise() -> None:
     made = markdown(recorded())
     assert made.startswith("## Drill leader-kill: passed ✓\n")
-    assert "| promises kept | 11 of 11 |" in made
+    assert "| checks passed | 11 of 11 |" in made
     for check in recorded().checks:
         assert check.name in made
 
@@ -24,7 +24,7 @@ def test_a_promise_that_was_broken_stands_before_the_figures_with_its_history() 
     assert made.startswith("## Drill leader-kill: FAILED ✗\n")
     broken = made.index("**No write lost**: 1 of 200 is gone")
     assert (
-        broken < made.index("1.00 s  client 1 at s1  register v1: done (`index 1`)") < made.index("| promises kept |")
+        broken < made.index("1.00 s  client 1 at s1  register v1: done (`index 1`)") < made.index("| checks passed |")
     )
 
 

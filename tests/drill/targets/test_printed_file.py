@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from datetime import UTC, datetime
 
 import pytest
@@ -11,7 +12,7 @@ from volstore.cli.drill import drill
 from volstore.client import Connection
 from volstore.drill.targets.existing import read_cluster_file
 from volstore.drill.targets.printed_file import printed_file
-from volstore.drill.targets.target import Fault, FaultKind, TargetError
+from volstore.drill.targets.target import Backups, Fault, FaultKind, TargetError
 from volstore.tls.certificates import create_authority
 
 TOKEN = "c07ba3b6-2a4f-4b43-9b9f-1c3a5d8c0d5e"
@@ -47,6 +48,35 @@ def test_the_file_needs_no_other_file_and_has_four_faults(tmp_path, host, ip):
             f"ssh {host.format(2).strip('[]')} sudo {ip} rule {verb} ipproto tcp {end} 5647 blackhole"
             for end in ("dport", "sport")
         ]
+
+
+def test_the_file_says_where_the_backups_are(tmp_path):
+    timers = read(tmp_path, printed_file(Connection(), members())).backups
+    assert (timers.place, timers.key_file) == ("/var/lib/volstore-backups", None)
+    assert timers.through["s2"] == ["ssh", "10.0.0.2", "sudo"]
+    bucket = read(tmp_path, printed_file(Connection(), members(), "s3://saved/main", is_encrypted=True)).backups
+    assert bucket == Backups("s3://saved/main", {}, tmp_path / "backup.keys")
+
+
+def test_the_proxy_counts_once_its_lines_are_switched_on(tmp_path):
+    create_authority(tmp_path, now=datetime.now(UTC)).certificate.rename(tmp_path / "proxy.pem")
+    text = printed_file(Connection(), members())
+    assert read(tmp_path, text).proxy is None
+    assert read(tmp_path, re.sub(r"# (\[proxy|url|ca_file)", r"\1", text)).proxy.url == "https://PROXY:8646"
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "error"),
+    [
+        ("# [proxy]", '[proxy]\nurl = "10.0.0.9"', "proxy: '10.0.0.9' is no URL"),
+        ("# [proxy]", '[proxy]\nurl = "https://a"\nca_file = "absent"', "proxy: can't use the ca_file absent"),
+        ('through = "ssh {host}', 'through = "ssh {hots}', "backups.through: no placeholder {hots}"),
+        ("/var/lib/volstore-backups", "", "backups.place: it is empty"),
+    ],
+)
+def test_a_wrong_proxy_or_place_is_named(tmp_path, old, new, error):
+    with pytest.raises(TargetError, match=error):
+        read(tmp_path, printed_file(Connection(), members()).replace(old, new))
 
 
 def test_a_cluster_that_the_commands_dont_fit_is_refused():

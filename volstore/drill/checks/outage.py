@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
+from dataclasses import replace
 from itertools import pairwise
 
 from volstore.drill.record import Absence, Event, Kind, Outage, Request
@@ -23,7 +24,7 @@ def outages(
     two requests doesn't count. Silences are measured on each server while it should answer. While no server should,
     they are measured on all servers together, until one of them answers. The longest silence counts, and its server is
     None if all servers were silent. A write that is in flight at the fault and is answered at once doesn't hide the
-    outage, because the next silence is measured too.
+    outage, because the next silence is measured too. If no request of a kind was sent, that kind has no outages.
     """
     found = []
     servers = sorted({request.node for request in requests})
@@ -35,6 +36,8 @@ def outages(
     ends = [fault.at for fault in faults[1:]] + [until]
     for kinds, what in ((WRITES, "writes"), (READS, "reads")):
         asked = [request for request in requests if request.kind in kinds]
+        if not asked:
+            continue
         lanes: list[tuple[str | None, _Lane, list[_Span]]] = []
         for server in servers:
             lanes.append(
@@ -49,7 +52,7 @@ def outages(
                     seconds, start = lane.longest(since, to)
                     if seconds > longest.seconds:
                         longest = Outage(fault.text, what, start, seconds, name)
-            found.append((number, longest))
+            found.append((number, replace(longest, apart=together.apart(fault.at, ends[number]))))
     return [outage for _, outage in sorted(found, key=lambda pair: pair[0])]
 
 
@@ -74,13 +77,19 @@ class _Lane:
 
     def longest(self, since: float, to: float) -> tuple[float, float]:
         """Return the length in seconds and the start of the longest silence between `since` and `to`."""
-        done = self._done[bisect_left(self._done, since) : bisect_right(self._done, to)]
         longest, start = 0.0, since
-        for before, after in pairwise([since, *done, to]):
+        for before, after in self._gaps(since, to):
             waits_from = max(before, self._earliest[bisect_right(self._ends, before)])
             if after - waits_from > longest:
                 longest, start = after - waits_from, waits_from
         return longest, start
+
+    def apart(self, since: float, to: float) -> float:
+        """Return the longest time without a success between `since` and `to`, also while no client waited."""
+        return max(after - before for before, after in self._gaps(since, to))
+
+    def _gaps(self, since: float, to: float) -> pairwise[_Span]:
+        return pairwise([since, *self._done[bisect_left(self._done, since) : bisect_right(self._done, to)], to])
 
 
 def _joined(spans: Sequence[_Span]) -> list[_Span]:

@@ -152,6 +152,7 @@ def _back(requests: Sequence[Request], absences: Sequence[Absence]) -> Iterator[
 # Checks of each volume: no acknowledged write is lost, each write took effect once, and the history is linearizable.
 
 
+KEPT = "No acknowledged write is lost"
 _SHOWN = 20
 _CLASHES = (400, 404, 409)
 """Statuses with which the state machine refuses a command."""
@@ -161,7 +162,7 @@ def kept(asked: Sequence[Write], finals: Sequence[Final]) -> Check:
     """Check that on every server each volume has the value of its last acknowledged write, or of a later write that got
     no answer.
     """
-    name = "No acknowledged write is lost"
+    name = KEPT
     asked = [write for write in asked if not write.kind.of_claims]
     acknowledged = sum(write.effect is Effect.DONE for write in asked)
     lost: list[tuple[Write, str]] = []
@@ -409,14 +410,22 @@ def _outage(what: str, outages: Sequence[Outage], most: float | None, why: str) 
     longest = max(
         (outage for outage in outages if outage.what == what), key=lambda outage: outage.seconds, default=None
     )
-    felt = "no fault was measured"
+    felt = f"no sample, because the load had no such {what} or nothing was broken"
     if longest is not None:
         where = f"at {longest.node}" if longest.node else "on all servers"
         felt = f"{longest.seconds:.3f} s {where} from {longest.start:.3f} s on, after {longest.fault}"
     if most is None:
         return Check(f"Outage of {what}", True, f"{felt}; not judged here: {why}")
-    passed = longest is not None and longest.seconds <= most
-    return Check(f"Outage of {what} at most {most:g} s", passed, felt if passed else f"{felt}: {why}")
+    name = f"Outage of {what} at most {most:g} s"
+    if longest is None or longest.seconds > most:
+        return Check(name, False, f"{felt}: {why}")
+    if (apart := max(outage.apart for outage in outages if outage.what == what)) > most:
+        detail = (
+            f"too few samples: none of the load's {what} was answered for {apart:.3f} s, so a longer outage may have "
+            "gone unseen; give the load more clients or a shorter pause"
+        )
+        return Check(name, False, detail)
+    return Check(name, True, felt)
 
 
 def _failed(requests: Sequence[Request], absences: Sequence[Absence], objective: Objective) -> Check:

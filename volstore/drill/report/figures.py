@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Iterable, Sequence
+from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
 from typing import Any
 
 from volstore.drill.checks.history import Absent
-from volstore.drill.record import Check, Event, Kind, Outage, Outcome, Request, Result
+from volstore.drill.record import Call, Check, Event, Kind, Outage, Outcome, Request, Result, Wait, Way
 
 SCHEMA = "volstore.drill/1"
 
@@ -38,18 +38,15 @@ def summary(result: Result) -> dict[str, Any]:
         "passed": result.passed,
         "target": result.target,
         "seed": result.seed,
-        "started": started(result),
+        "started": rfc_3339(result.started),
         "seconds": round(result.seconds, 3),
         "nodes": list(result.nodes),
-        "checks": [
-            {
-                "name": check.name,
-                "passed": check.passed,
-                "unproven": check.unproven,
-                "detail": check.detail,
-                "history": list(check.history),
-            }
-            for check in result.checks
+        "cluster": result.facts and asdict(result.facts),
+        "own_volumes": result.own and asdict(result.own),
+        "checks": [asdict(check) for check in result.checks],
+        "application_outage": application_outage(result.waits),
+        "waits": [
+            asdict(wait) | {"start": round(wait.start, 3), "seconds": round(wait.seconds, 3)} for wait in result.waits
         ],
         "faults": [
             {
@@ -92,14 +89,24 @@ def summary(result: Result) -> dict[str, Any]:
     }
 
 
-def started(result: Result) -> str:
-    """The wall-clock time of the drill's start, in UTC and in the format of RFC 3339."""
-    return datetime.fromtimestamp(result.started, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+def rfc_3339(seconds: float) -> str:
+    """Format seconds since 1970 as a time in UTC."""
+    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 def longest(outages: Iterable[Outage], what: str) -> float | None:
     """The longest outage of "writes" or "reads" in seconds; None if none was measured."""
     return max((outage.seconds for outage in outages if outage.what == what), default=None)
+
+
+def longest_wait(waits: Iterable[Wait], way: Way, *calls: Call) -> float | None:
+    """The probe's longest wait for one of `calls`, or for any call if none is given; None if none was measured."""
+    return max((wait.seconds for wait in waits if wait.way is way and wait.call in (calls or Call)), default=None)
+
+
+def application_outage(waits: Sequence[Wait]) -> dict[str, dict[str, float | None]]:
+    """The longest wait of each way and call, ready for JSON."""
+    return {way.value: {call.value: _rounded(longest_wait(waits, way, call)) for call in Call} for way in Way}
 
 
 def by_fault(outages: Iterable[Outage]) -> list[list[Outage]]:
@@ -316,6 +323,11 @@ def duration(seconds: float | None) -> str:
     return f"{minutes // 60} h {minutes % 60} min" if minutes >= 120 else f"{minutes} min {rest} s"
 
 
+def measured(seconds: float | None) -> str:
+    """Format an outage. An outage without samples must not read as "none"."""
+    return "no sample" if seconds is None else duration(seconds)
+
+
 def moment(seconds: float) -> str:
     """Format a time in seconds since the drill began."""
     return f"{seconds:,.2f} s"
@@ -326,7 +338,7 @@ def mark(check: Check) -> str:
 
 
 def kept(result: Result) -> str:
-    """How many promises held, such as "8 of 8"."""
+    """How many checks passed, such as "8 of 8"."""
     return f"{sum(check.passed and not check.unproven for check in result.checks)} of {len(result.checks)}"
 
 
@@ -334,12 +346,20 @@ def headline(result: Result) -> list[tuple[str, str]]:
     """The main figures of a drill: names and values."""
     figures = felt(result.requests)
     return [
-        ("promises kept", kept(result)),
-        ("longest outage of writes", duration(longest(result.outages, "writes"))),
-        ("longest outage of reads", duration(longest(result.outages, "reads"))),
+        *waits_headline(result.waits),
+        ("outage of the servers' writes", measured(longest(result.outages, "writes"))),
+        ("outage of the servers' reads", measured(longest(result.outages, "reads"))),
+        ("checks passed", kept(result)),
         ("requests done", f"{figures.done:,}"),
-        ("refused", f"{figures.refused:,}"),
-        ("without an answer", f"{figures.unknown:,}"),
+    ]
+
+
+def waits_headline(waits: Sequence[Wait]) -> list[tuple[str, str]]:
+    proxied = longest_wait(waits, Way.PROXY)
+    return [
+        ("outage of the application", measured(longest_wait(waits, Way.CLIENT, Call.WRITE, Call.READ))),
+        ("outage of its watch", measured(longest_wait(waits, Way.CLIENT, Call.WATCH))),
+        *([] if proxied is None else [("outage through the proxy", duration(proxied))]),
     ]
 
 

@@ -7,7 +7,8 @@ from collections.abc import Sequence
 
 from volstore.common.text import printable, shortened
 from volstore.drill.record import Check, Outage, Result
-from volstore.drill.report.figures import by_fault, duration, headline, longest, mark, moment, started, why_refused
+from volstore.drill.report.figures import by_fault, duration, headline, longest, mark, moment, why_refused
+from volstore.drill.report.verdict import fact_lines, verdict
 
 _ROWS = 20
 _LINES = 25
@@ -24,18 +25,20 @@ def markdown(result: Result) -> str:
     word = "passed ✓" if result.passed else "FAILED ✗"
     word += ", but a fault is unproven" if result.passed and result.unproven else ""
     parts = [
-        f"## Drill {_text(result.scenario)}: {word}",
-        _text(result.about),
-        *map(_broken, broken[:_ROWS]),
-        _table(
+        f"## Drill {as_text(result.scenario)}: {word}",
+        *map(as_text, verdict(result)),
+        as_table(("", ""), fact_lines(result.facts, result.target, result.started, result.seconds, result.own)),
+        as_text(result.about),
+        *map(with_history, broken[:_ROWS]),
+        as_table(
             ("", ""),
             headline(result),
         ),
         *filter(None, [why_refused(result)]),  # It has no text from outside.
         _folded(
-            "Promises",
-            _table(
-                ("", "promise", "found"),
+            "Checks",
+            as_table(
+                ("", "check", "found"),
                 [(mark(check), check.name, check.detail) for check in result.checks],
             ),
         ),
@@ -43,15 +46,13 @@ def markdown(result: Result) -> str:
     if result.outages:
         parts.append(_folded("Outages", _outages(by_fault(result.outages))))
     versions = ", ".join(f"{name} {version}" for name, version in result.versions.items())
-    parts.append(
-        _text(f"{started(result)}, {duration(result.seconds)}, seed {result.seed}, on {result.target}; {versions}")
-    )
+    parts.append(as_text(f"Seed {result.seed}. The machine that ran the drill has {versions}."))
     return "\n\n".join(parts) + "\n"
 
 
-def _broken(check: Check) -> str:
+def with_history(check: Check) -> str:
     """Format a failed or unproven check, with the short history that shows the violation."""
-    said = f"**{_text(check.name)}**: {_text(check.detail)}"
+    said = f"**{as_text(check.name)}**: {as_text(check.detail)}"
     if not check.history:
         return said
     lines = [_line(line) for line in check.history[:_LINES]]
@@ -71,13 +72,13 @@ def _outages(together: Sequence[Sequence[Outage]]) -> str:
         )
         for group in sorted(worst, key=lambda group: group[0].start)
     ]
-    shown = _table(("fault", "from", "writes", "reads"), rows)
+    shown = as_table(("fault", "from", "writes", "reads"), rows)
     left = len(together) - len(rows)
     return f"{shown}\n\nThe {_ROWS} longest; {left:,} shorter ones are in the report." if left > 0 else shown
 
 
-def _table(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
-    lines = [list(headings), ["---"] * len(headings), *([_text(cell) for cell in row] for row in rows)]
+def as_table(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    lines = [list(headings), ["---"] * len(headings), *([as_text(cell) for cell in row] for row in rows)]
     return "\n".join(f"| {' | '.join(line)} |" for line in lines)
 
 
@@ -85,7 +86,7 @@ def _folded(title: str, content: str) -> str:
     return f"<details><summary>{title}</summary>\n\n{content}\n\n</details>"
 
 
-def _text(text: str) -> str:
+def as_text(text: str) -> str:
     """Escape text for Markdown. Zero-width spaces prevent links and mentions."""
     escaped = re.sub(r"([\\`*_{}\[\]<>|~&])", r"\\\1", _line(text))
     for sign, apart in (("://", ":\u200b//"), ("www.", "www\u200b."), ("@", "@\u200b"), ("#", "#\u200b")):

@@ -92,9 +92,9 @@ def table(
     )
 
 
-def pairs(lines: Sequence[tuple[str, str]]) -> Markup:
-    """A list of names and values."""
-    return tag("dl", *(tag("div", tag("dt", name), tag("dd", value)) for name, value in lines), class_="pairs")
+def pairs(lines: Sequence[tuple[str, str]], look: str = "pairs") -> Markup:
+    """A list of names and values. `look` is its CSS class."""
+    return tag("dl", *(tag("div", tag("dt", name), tag("dd", value)) for name, value in lines), class_=look)
 
 
 # Drawing primitives of the charts: scales, ticks, lines, areas and bands, each of bounded size.

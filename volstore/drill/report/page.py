@@ -9,7 +9,7 @@ from importlib.resources import files
 from itertools import zip_longest
 from statistics import median
 
-from volstore.drill.record import Check, Outage, Outcome, Result
+from volstore.drill.record import Call, Check, Outage, Outcome, Result
 from volstore.drill.report.figures import (
     Span,
     by_fault,
@@ -20,12 +20,13 @@ from volstore.drill.report.figures import (
     flat,
     headline,
     mark,
+    measured,
     moment,
-    started,
     why_refused,
 )
 from volstore.drill.report.markup import Markup, both, join, key, pairs, table, tag
 from volstore.drill.report.timeline import outage_chart, timeline
+from volstore.drill.report.verdict import fact_lines, verdict
 
 # The sections of the page that describe the drill: verdict, promises, timeline, course of events and settings.
 
@@ -34,37 +35,53 @@ _ROWS = 60
 _MARKS = {True: "✓", False: "✗"}
 
 
-def verdict(result: Result) -> Markup:
-    word = "passed" if result.passed else "failed"
+def beginning(result: Result) -> Markup:
+    return header(
+        "volstore drill",
+        result.scenario,
+        result.passed,
+        result.unproven,
+        verdict(result),
+        headline(result),
+        fact_lines(result.facts, result.target, result.started, result.seconds, result.own),
+    )
+
+
+def header(
+    kicker: str,
+    title: str,
+    passed: bool,
+    unproven: bool,
+    sentences: Sequence[str],
+    tiles: Sequence[tuple[str, str]],
+    facts: Sequence[tuple[str, str]],
+) -> Markup:
+    """The top of a page: the verdict, the main figures, and the facts."""
+    word = "passed" if passed else "failed"
     return tag(
         "header",
-        tag(
-            "p",
-            "volstore drill · ",
-            tag("time", started(result).replace("T", " ").replace("Z", " UTC")),
-            class_="kicker",
-        ),
+        tag("p", kicker, class_="kicker"),
         tag(
             "h1",
-            result.scenario,
+            title,
             " ",
-            tag("span", f"{_MARKS[result.passed]} {word}", class_=f"verdict {word}"),
-            tag("span", "? a fault is unproven", class_="verdict unproven") if result.unproven else "",
+            tag("span", f"{_MARKS[passed]} {word}", class_=f"verdict {word}"),
+            tag("span", "? a fault is unproven", class_="verdict unproven") if unproven else "",
         ),
-        tag("p", result.about, class_="about"),
-        tag("dl", *(tag("div", tag("dt", name), tag("dd", value)) for name, value in headline(result)), class_="tiles"),
-        tag("p", why, class_="note") if (why := why_refused(result)) else "",
+        *(tag("p", text, class_="about") for text in sentences),
+        pairs(tiles, "tiles"),
+        pairs(facts, "facts"),
     )
 
 
 def promises(result: Result) -> Markup:
-    """The section with all checks. Failed checks come first, each with the history that shows the violation."""
-    ordered = sorted(result.checks, key=lambda check: (check.passed, not check.unproven))
-    return tag(
-        "section",
-        tag("h2", "Promises"),
-        tag("ul", *map(_promise, ordered), class_="promises"),
-    )
+    return tag("section", tag("h2", "Checks"), tag("p", result.about), check_list(result.checks))
+
+
+def check_list(checks: Sequence[Check]) -> Markup:
+    """Failed checks come first, each with the history that shows the violation."""
+    ordered = sorted(checks, key=lambda check: (check.passed, not check.unproven))
+    return tag("ul", *map(_promise, ordered), class_="promises")
 
 
 def _promise(check: Check) -> Markup:
@@ -135,7 +152,7 @@ def settings(result: Result) -> Markup:
         pairs(run),
         tag("h3", "Configuration, times in seconds"),
         pairs(flat(result.configuration)),
-        tag("h3", "Versions"),
+        tag("h3", "Versions on the machine that ran the drill"),
         pairs(flat(result.versions)),
     )
 
@@ -147,6 +164,30 @@ def settings(result: Result) -> Markup:
 _CHARTS = 4
 
 _SLOWEST = 10
+
+
+def application(result: Result) -> Markup:
+    """The section with the probe's longest waits after each fault."""
+    rows: dict[tuple[int, str, str], dict[Call, float]] = {}
+    for wait in result.waits:
+        rows.setdefault((wait.number, wait.fault, wait.way), {})[wait.call] = wait.seconds
+    if not rows:
+        return Markup()
+    worst = sorted(sorted(rows, key=lambda row: max(rows[row].values()), reverse=True)[:_ROWS])
+    return tag(
+        "section",
+        tag("h2", "What an application felt"),
+        table(
+            "The longest wait after each fault, of a program that writes, reads and watches ten times a second",
+            ("fault", "through", *Call),
+            [
+                [f"{n} {fault}", f"the {way}", *(measured(rows[n, fault, way].get(c)) for c in Call)]
+                for n, fault, way in worst
+            ],
+            figures=(2, 3, 4),
+            cards=True,
+        ),
+    )
 
 
 def outages(result: Result) -> Markup:
@@ -253,7 +294,8 @@ def requests(result: Result) -> Markup:
         )
         for caption, rows in parts.items()
     ]
-    return tag("section", tag("h2", "Requests"), *tables)
+    why = why_refused(result)
+    return tag("section", tag("h2", "Requests"), *tables, tag("p", why, class_="note") if why else "")
 
 
 def slowest(result: Result) -> Markup:
@@ -322,7 +364,12 @@ def html(result: Result) -> str:
 
     Text from outside is escaped. The size is bounded, however long the drill ran.
     """
-    word = "passed" if result.passed else "failed"
+    sections = (promises, application, timelines, outages, course, requests, slowest, failures, settings)
+    title = f"Drill {result.scenario}: {'passed' if result.passed else 'failed'}"
+    return document(title, beginning(result), *(section(result) for section in sections))
+
+
+def document(title: str, *parts: Markup) -> str:
     head = tag(
         "head",
         tag("meta", charset="utf-8"),
@@ -330,25 +377,10 @@ def html(result: Result) -> str:
         tag("meta", name="viewport", content="width=device-width, initial-scale=1"),
         tag("meta", name="color-scheme", content="light dark"),
         tag("link", rel="icon", href="data:,"),
-        tag("title", f"Drill {result.scenario}: {word}"),
+        tag("title", title),
         Markup(f"<style>{_style()}</style>"),
     )
-    body = tag(
-        "body",
-        _PATTERNS,
-        tag(
-            "main",
-            verdict(result),
-            promises(result),
-            timelines(result),
-            outages(result),
-            course(result),
-            requests(result),
-            slowest(result),
-            failures(result),
-            settings(result),
-        ),
-    )
+    body = tag("body", _PATTERNS, tag("main", *parts))
     return join(Markup("<!doctype html>\n"), tag("html", head, body, lang="en"), Markup("\n"))
 
 

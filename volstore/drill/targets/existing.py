@@ -26,7 +26,7 @@ from volstore.common.units import parse_duration
 from volstore.drill.exchange import Answer, Exchange
 from volstore.drill.faults.watchdog import Watchdog, heal
 from volstore.drill.scenario import too_few
-from volstore.drill.targets.target import Access, Fault, FaultKind, TargetError, TargetServer, run
+from volstore.drill.targets.target import Access, Backups, Fault, FaultKind, Proxy, TargetError, TargetServer, run
 from volstore.drill.volumes import remove_volumes
 from volstore.tls.trust import verifying
 
@@ -67,6 +67,17 @@ class _Server(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     faults: dict[str, _Commands] = {}
 
 
+class _Proxy(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    url: str
+    ca_file: str = ""
+
+
+class _Backups(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    place: str
+    through: str = ""
+    key_file: str = ""
+
+
 class _File(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     nodes: list[_Server]
     faults: dict[str, _Commands] = {}
@@ -77,6 +88,8 @@ class _File(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     cert_file: str = ""
     key_file: str = ""
     command_timeout: str = "30s"
+    proxy: _Proxy | None = None
+    backups: _Backups | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +99,8 @@ class ClusterFile:
     nodes: tuple[TargetServer, ...]
     access: Access
     timeout: float
+    proxy: Proxy | None
+    backups: Backups | None
     _own: Mapping[str, _Server]
     _faults: Mapping[str, _Commands]
 
@@ -156,7 +171,15 @@ def read_cluster_file(path: Path, environment: Mapping[str, str] = os.environ) -
     for where, faults in [("faults", file.faults), *((f"nodes.{n.name}.faults", n.faults) for n in file.nodes)]:
         _check_faults(f"{path}: {where}", faults, own)
     servers = tuple(TargetServer(server.name, server.url.rstrip("/")) for server in file.nodes)
-    return ClusterFile(servers, _access(path, file, environment), timeout, own, file.faults)
+    return ClusterFile(
+        servers,
+        _access(path, file, environment),
+        timeout,
+        _proxy(path, file),
+        _backups(path, file.backups, own),
+        own,
+        file.faults,
+    )
 
 
 def _check_servers(path: Path, servers: Sequence[_Server]) -> None:
@@ -166,16 +189,21 @@ def _check_servers(path: Path, servers: Sequence[_Server]) -> None:
         if len(set(values)) < len(values):
             raise TargetError(f"{path}: nodes: two have the same {key}")
     for server in servers:
-        try:
-            parts = urlsplit(server.url)
-            usable = parts.scheme in ("http", "https") and parts.hostname and not parts.path.strip("/")
-            usable = usable and parts.port != 0 and not parts.query
-        except ValueError:
-            usable = False
-        if not usable:
+        if not _is_url(server.url):
             raise TargetError(
                 f'{path}: nodes: {server.url!r} is not the URL of a server; write one like "https://10.0.0.1:4646"'
             )
+
+
+def _is_url(url: str) -> bool:
+    try:
+        parts = urlsplit(url)
+        has_only_a_host = (
+            parts.hostname and parts.port != 0 and not (parts.path.strip("/") or parts.query or parts.username)
+        )
+    except ValueError:
+        return False
+    return parts.scheme in ("http", "https") and bool(has_only_a_host)
 
 
 def _check_faults(where: str, faults: Mapping[str, _Commands], servers: Mapping[str, _Server]) -> None:
@@ -234,6 +262,40 @@ def _access(path: Path, file: _File, environment: Mapping[str, str]) -> Access:
     return Access(token, tls)
 
 
+def _proxy(path: Path, file: _File) -> Proxy | None:
+    """The proxy's certificate may come from its own `ca_file`, from the cluster's authority, or from a public one."""
+    if file.proxy is None:
+        return None
+    if not _is_url(file.proxy.url):
+        raise TargetError(f'{path}: proxy: {file.proxy.url!r} is no URL; write one like "https://10.0.0.9:8646"')
+    tls = verifying()
+    try:
+        for name in filter(None, (file.proxy.ca_file, file.ca_file)):
+            tls.load_verify_locations(path.parent / name)
+        if file.ca:
+            tls.load_verify_locations(cadata=file.ca.encode("ascii", "ignore").decode())
+        if file.cert_file:
+            tls.load_cert_chain(path.parent / file.cert_file, path.parent / file.key_file)
+    except OSError as error:
+        raise TargetError(f"{path}: proxy: can't use the ca_file {file.proxy.ca_file}: {error}") from None
+    return Proxy(file.proxy.url.rstrip("/"), tls)
+
+
+def _backups(path: Path, given: _Backups | None, servers: Mapping[str, _Server]) -> Backups | None:
+    if given is None:
+        return None
+    if not given.place.strip():
+        raise TargetError(f"{path}: backups.place: it is empty; write a folder, or s3://BUCKET/FOLDER")
+    through = {}
+    for name, server in servers.items() if given.through else ():
+        values = {"node": name, "host": _host(server.url), **server.values}
+        _check_command(f"{path}: backups.through", given.through, values)
+        through[name] = [word.format_map(values) for word in shlex.split(given.through)]
+    is_here = not through and not given.place.lower().startswith("s3://")
+    key_file = (path.parent / given.key_file).absolute() if given.key_file else None
+    return Backups(str(path.parent / given.place) if is_here else given.place, through, key_file)
+
+
 def _trusting(authority: str, path: Path) -> ssl.SSLContext:
     try:
         return verifying(cadata=authority.encode("ascii", "ignore").decode() or " ")
@@ -277,6 +339,14 @@ class ExistingTarget:
     @property
     def access(self) -> Access:
         return self._file.access
+
+    @property
+    def proxy(self) -> Proxy | None:
+        return self._file.proxy
+
+    @property
+    def backups(self) -> Backups | None:
+        return self._file.backups
 
     def describe(self) -> str:
         return f"the cluster of {', '.join(server.name for server in self.nodes)} in {self._path}"

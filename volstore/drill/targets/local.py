@@ -65,7 +65,7 @@ class LocalTarget:
             FaultKind.RESTART: Restart(self._servers),
             FaultKind.REPLACE: Replace(self._servers, operator),
             FaultKind.DISK_WENT_BACK: DiskWentBack(self._servers, operator, lambda: self._access),
-            FaultKind.ADDRESS_CHANGE: AddressChange(self._servers, operator, lambda: _free_ports(1)[0]),
+            FaultKind.ADDRESS_CHANGE: AddressChange(self._servers, operator, lambda: free_ports(1)[0]),
             FaultKind.BACKUP: Backup(self._servers, operator, logs / "backup.snap"),
             FaultKind.PARTITION: Partition(*links),
             FaultKind.ONE_WAY: OneWay(*links),
@@ -85,6 +85,14 @@ class LocalTarget:
     @property
     def access(self) -> Access:
         return self._access
+
+    @property
+    def proxy(self) -> None:
+        return None
+
+    @property
+    def backups(self) -> None:
+        return None
 
     def describe(self) -> str:
         where = "each in a network namespace" if self._network else f"on loopback ({self._no_network})"
@@ -151,7 +159,7 @@ class LocalTarget:
         if self._network is not None:
             hosts = {name: self._network.address(name) for name in self._names}
             return {name: (f"{host}:{HTTP_PORT}", f"{host}:{RAFT_PORT}") for name, host in hosts.items()}
-        ports = iter(_free_ports(2 * len(self._names)))
+        ports = iter(free_ports(2 * len(self._names)))
         return {name: (f"127.0.0.1:{next(ports)}", f"127.0.0.1:{next(ports)}") for name in self._names}
 
     def _settings_of(
@@ -232,7 +240,7 @@ def _ask_ready(exchange: Exchange, server: LocalServer) -> Awaitable[Answer]:
     return exchange.ask("GET", server.node.url, "/v1/agent/health/ready", within=2)
 
 
-def _free_ports(count: int) -> list[int]:
+def free_ports(count: int) -> list[int]:
     """Free ports, all different."""
     held = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
     ports: list[int] = [listener.getsockname()[1] for listener in held]

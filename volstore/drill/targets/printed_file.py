@@ -32,9 +32,20 @@ heal = "{_ROOT} systemctl kill --signal=CONT volstore"
 [faults.partition]"""
 
 
-def printed_file(connection: Connection, members: Sequence[Mapping[str, Any]]) -> str:
+_TIMERS_FOLDER = "/var/lib/volstore-backups"
+_PROXY = """
+# If your clients use a proxy, take the # off the next lines. Drills then measure through the proxy too.
+# [proxy]
+# url = "https://PROXY:8646"
+# ca_file = "proxy.pem\""""
+
+
+def printed_file(
+    connection: Connection, members: Sequence[Mapping[str, Any]], backup_to: str = "", *, is_encrypted: bool = False
+) -> str:
     """Return the file. `members` are the servers in the answer to /v1/operator/node, and the drill gets the credentials
-    of `connection`. Raises TargetError."""
+    of `connection`. `backup_to` is the servers' setting, and `is_encrypted` says that they encrypt their backups.
+    Raises TargetError."""
     if unseen := [member["name"] for member in members if not member["http_address"]]:
         raise TargetError(f"the address of {unseen[0]} is unknown: start that server, or ask another one")
     if len({host_and_port(member["http_address"])[0] for member in members}) < len(members):
@@ -51,7 +62,24 @@ def printed_file(connection: Connection, members: Sequence[Mapping[str, Any]]) -
     rules = _rules([member["raft_address"] for member in members])
     for key, verb in (("do", "add"), ("heal", "delete")):
         lines += [f"{key} = [", *(f'    "{_ROOT} {ip} rule {verb} {rule}",' for ip, rule in rules), "]"]
-    return "\n".join(lines)
+    return "\n".join([*lines, *_backups(backup_to or _TIMERS_FOLDER, is_encrypted), _PROXY])
+
+
+def _backups(place: str, is_encrypted: bool) -> list[str]:
+    lines = [
+        "",
+        "# A game day restores the newest registry backup from this place.",
+        "[backups]",
+        toml_line("place", place),
+    ]
+    if not place.lower().startswith("s3://"):
+        lines.append(toml_line("through", _ROOT))
+    if is_encrypted:
+        lines += [
+            "# Put your stored copy of the servers' backup_key_file beside this file.",
+            'key_file = "backup.keys"',
+        ]
+    return lines
 
 
 def _credentials(connection: Connection) -> list[str]:

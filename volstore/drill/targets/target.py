@@ -10,9 +10,11 @@ import shlex
 import signal
 import ssl
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from enum import StrEnum
+from pathlib import Path
 from typing import Protocol
 
 
@@ -112,6 +114,24 @@ class Access:
         return {"X-Nomad-Token": self.token} if self.token else {}
 
 
+@dataclass(frozen=True, slots=True)
+class Proxy:
+    """The owner's proxy in front of the servers, and the TLS context that accepts its certificate."""
+
+    url: str
+    tls: ssl.SSLContext | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Backups:
+    """Where a cluster's registry backups are: in the folder or bucket `place`. If that is on the servers' own machines,
+    `through` has, for each server, the words that run a command there. `key_file` opens encrypted backups."""
+
+    place: str
+    through: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    key_file: Path | None = None
+
+
 class TargetError(Exception):
     """The cluster can't be started, broken or healed. The message says why, and what would be right."""
 
@@ -128,6 +148,12 @@ class Target(Protocol):
 
     @property
     def access(self) -> Access: ...
+
+    @property
+    def proxy(self) -> Proxy | None: ...
+
+    @property
+    def backups(self) -> Backups | None: ...
 
     async def start(self) -> None: ...
 
@@ -168,18 +194,25 @@ class Target(Protocol):
 _SHOWN = 2000
 
 
-async def run(command: Sequence[str], seconds: float) -> str:
+async def run(
+    command: Sequence[str], seconds: float, into: Path | None = None, environment: Mapping[str, str] | None = None
+) -> str:
     """Run a command and return its output. Raises TargetError with the output if it fails or exceeds `seconds`.
 
     The command gets no input, and a time-out kills its whole process group: a command that waits for a password or for
-    a dead machine must not hold up healing.
+    a dead machine must not hold up healing. With `into`, its standard output goes to that file.
     """
     # The output goes to a file instead of a pipe, so that a background process can keep it open without making the
     # drill wait.
-    with tempfile.TemporaryFile() as output:
+    with tempfile.TemporaryFile() as output, into.open("wb") if into else nullcontext(output) as results:
         try:
             process = await asyncio.create_subprocess_exec(
-                *command, stdin=asyncio.subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
+                *command,
+                stdin=asyncio.subprocess.DEVNULL,
+                stdout=results,
+                stderr=output,
+                env=environment,
+                start_new_session=True,
             )
         except OSError as error:
             raise TargetError(f"can't run {shlex.join(command)}: {error.strerror}") from None
@@ -198,6 +231,12 @@ async def run(command: Sequence[str], seconds: float) -> str:
         if code != 0:
             raise TargetError(f"{shlex.join(command)} ended with code {code}{output_text or '; it printed nothing'}")
         return output_text.removeprefix("; it printed: ")
+
+
+def bare_environment(home: Path) -> dict[str, str]:
+    """An environment in which volstore runs, but which has none of the owner's addresses, contexts and credentials."""
+    needed = {name: text for name, text in os.environ.items() if name.startswith(("PYTHON", "LD_", "LANG", "LC_"))}
+    return needed | {"PATH": os.defpath, "HOME": str(home)}
 
 
 def _output(file: int) -> str:

@@ -1,0 +1,221 @@
+"""The probe: a small application that writes, reads and watches a volume steadily, and measures how long it waits.
+
+The load sends each request to a server of its choice. The probe leaves that choice to the shipped client or to the
+owner's proxy, as a real application does.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, replace
+from itertools import count
+
+from volstore.client import Client, Connection
+from volstore.client.over_aiohttp import OverAiohttp
+from volstore.client.rows import Volume
+from volstore.drill.checks.application import limit
+from volstore.drill.record import Call, Wait, Way
+from volstore.drill.targets.target import Target, TargetError
+from volstore.drill.volumes import NAMESPACE, VALUE, volume_fields
+
+EVERY = 0.1
+"""The pause between two writes, and between two reads, in seconds."""
+SEATED_WITHIN = 15.0
+"""A new client must have written, read and watched within so many seconds."""
+_BEYOND = 0.5
+"""The drill waits so many seconds beyond a limit, so that the report shows a clear miss."""
+_LOOK_EVERY = 0.02
+_KEPT_ERRORS = 100
+
+
+@dataclass(slots=True)
+class _Lane:
+    """One kind of call of one client. `began` is the start of its latest call, and `answered` its latest success."""
+
+    began: float
+    waits: bool = True
+    answered: float = -math.inf
+    error: str = ""
+
+
+class _Seat:
+    """One client with a volume of its own. After an error it tries again, and its wait goes on."""
+
+    def __init__(self, probe: Probe, way: Way, client: Client, volume: str) -> None:
+        self.way = way
+        self.lanes = {call: _Lane(probe.now()) for call in Call}
+        self._probe = probe
+        self._client = client
+        self._volume = volume
+        self._written = 0
+        self._exists = asyncio.Event()
+        self._tasks = [
+            asyncio.create_task(self._repeat(call, action), name=f"probe: {call} of {volume}")
+            for call, action in ((Call.WRITE, self._write), (Call.READ, self._read), (Call.WATCH, self._watch))
+        ]
+
+    async def leave(self) -> None:
+        """Stop the client. A call that is still waiting counts with the time that it has waited so far."""
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.wait(self._tasks)
+        for call, lane in self.lanes.items():
+            if lane.waits:
+                self._probe.waited(self.way, call, lane.began, answered=False)
+        await self._client.close()
+
+    async def _repeat(self, call: Call, action: Callable[[], Awaitable[None]]) -> None:
+        lane = self.lanes[call]
+        if call is not Call.WRITE:
+            await self._exists.wait()
+        while True:
+            if not lane.waits:
+                lane.began, lane.waits = self._probe.now(), True
+            try:
+                await action()
+            except Exception as error:  # Whatever the client raises would reach an application, so it is a result.
+                lane.error = str(error) or repr(error)
+                self._probe.failed(self.way, f"a {call} failed: {lane.error}")
+            else:
+                self._answered(call)
+                lane.waits = False
+            await asyncio.sleep(EVERY)
+
+    def _answered(self, call: Call) -> None:
+        lane = self.lanes[call]
+        self._probe.waited(self.way, call, lane.began, answered=True)
+        lane.began = lane.answered = self._probe.now()
+
+    async def _write(self) -> None:
+        await self._client.register(volume_fields(self._volume, str(self._written + 1)))
+        self._written += 1
+        self._exists.set()
+
+    async def _read(self) -> None:
+        written = self._written
+        if (found := _number(await self._client.read(Volume, self._volume))) < written:
+            raise ValueError(f"it returned the write number {found} after number {written} had been confirmed")
+
+    async def _watch(self) -> None:
+        """The volume changes all the time, so a watch waits from one new value to the next."""
+        seen = self._written
+        async with aclosing(self._client.watch(Volume, self._volume)) as changes:
+            async for volume in changes:
+                if (found := _number(volume)) > seen:
+                    seen = found
+                    self._answered(Call.WATCH)
+        raise ValueError("it ended by itself")
+
+
+def _number(volume: Volume | None) -> int:
+    return 0 if volume is None else int((volume.context or {})[VALUE])
+
+
+class Probe:
+    """The application's clients. The IDs of their volumes contain `prefix`, and `objective` is the scenario's
+    `application_outage`. The drill's namespace must exist before `start`."""
+
+    def __init__(self, target: Target, prefix: str, objective: float | None, now: Callable[[], float]) -> None:
+        self.now = now
+        self.errors: list[str] = []
+        """The first errors that the shipped client has raised. A proxy's clients must expect errors, and try again."""
+        self._target = target
+        self._objective = objective
+        self._volumes = (f"probe-{prefix}-{number}" for number in count(1))
+        self._seats: list[_Seat] = []
+        self._aimed: _Seat | None = None
+        self._faults: list[str] = []
+        self._waits: dict[tuple[int, Way, Call], Wait] = {}
+
+    @property
+    def waits(self) -> list[Wait]:
+        """The longest wait of each kind after each fault."""
+        return [self._waits[key] for key in sorted(self._waits)]
+
+    @property
+    def ways(self) -> list[Way]:
+        return [Way.CLIENT] if self._target.proxy is None else list(Way)
+
+    async def start(self) -> None:
+        """Raises TargetError if a client can't work although nothing is broken yet."""
+        self._sit_at(self._target.nodes[0].name)
+        if (proxy := self._target.proxy) is not None:
+            # Without patience the client doesn't learn the servers' own addresses, so it can't go around the proxy.
+            connection = Connection(proxy.url, self._target.access.token, NAMESPACE)
+            for _ in self._target.nodes:
+                self._sit(Way.PROXY, Client(connection, patience=0, transport=OverAiohttp(proxy.tls)))
+        await self._seated(self._seats)
+        for seat, call, lane in _lanes(self._seats):
+            if lane.answered < 0:
+                raise TargetError(
+                    f"an application's {call} through the {seat.way} doesn't work, although nothing is broken yet: "
+                    f"{lane.error or f'no answer came within {SEATED_WITHIN:g} s'}"
+                )
+
+    async def aim(self, fault: str, server: str) -> None:
+        """Begin to measure `fault`, with a new client that talks to the `server` which the fault will strike. A client
+        that has left that server before would feel nothing."""
+        if self._aimed is not None:
+            await self.outlast()
+            self._seats.remove(self._aimed)
+            await self._aimed.leave()
+        self._aimed = self._sit_at(server)
+        await self._seated([self._aimed])
+        self._faults.append(fault)
+
+    async def outlast(self) -> None:
+        """Wait until every client has got a further answer to each kind of call, or has waited for longer than its
+        limit. A fault must last that long, or its healing would rescue a client that stays with a silent server."""
+        if (objective := self._objective) is None:
+            return
+        since = self.now()
+        await _until(
+            lambda: all(
+                lane.answered > since or self.now() - lane.began > limit(objective, seat.way, call) + _BEYOND
+                for seat, call, lane in _lanes(self._seats)
+            )
+        )
+
+    async def stop(self) -> None:
+        """May be called more than once, and without a start."""
+        while self._seats:
+            await self._seats.pop().leave()
+
+    def waited(self, way: Way, call: Call, began: float, *, answered: bool) -> None:
+        """Count a wait that ends now."""
+        if self._faults:
+            key = len(self._faults), way, call
+            wait = Wait(key[0], self._faults[-1], way, call, began, self.now() - began, answers=0)
+            before = self._waits.get(key, wait)
+            longest = max(before, wait, key=lambda one: one.seconds)
+            self._waits[key] = replace(longest, answers=before.answers + answered)
+
+    def failed(self, way: Way, text: str) -> None:
+        if way is Way.CLIENT and len(self.errors) < _KEPT_ERRORS:
+            self.errors.append(f"{self.now():.3f} s: {text}")
+
+    def _sit_at(self, first: str) -> _Seat:
+        """Seat a client with the default settings, and with all servers' addresses, of which `first` comes first."""
+        servers, access = sorted(self._target.nodes, key=lambda server: server.name != first), self._target.access
+        connection = Connection(",".join(server.url for server in servers), access.token, NAMESPACE)
+        return self._sit(Way.CLIENT, Client(connection, transport=OverAiohttp(access.tls)))
+
+    def _sit(self, way: Way, client: Client) -> _Seat:
+        self._seats.append(_Seat(self, way, client, next(self._volumes)))
+        return self._seats[-1]
+
+    async def _seated(self, seats: Sequence[_Seat]) -> None:
+        end = self.now() + SEATED_WITHIN
+        await _until(lambda: self.now() > end or all(lane.answered >= 0 for _, _, lane in _lanes(seats)))
+
+
+def _lanes(seats: Sequence[_Seat]) -> Iterator[tuple[_Seat, Call, _Lane]]:
+    return ((seat, call, lane) for seat in seats for call, lane in seat.lanes.items())
+
+
+async def _until(holds: Callable[[], bool]) -> None:
+    while not holds():  # noqa: ASYNC110 - the conditions depend on the time too, so no event could announce them
+        await asyncio.sleep(_LOOK_EVERY)
