@@ -7,9 +7,12 @@ their syncs and the network, so no server has to report anything, and no figure 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing
+from itertools import product
 
 import structlog
+from msgspec import Struct
 
 from cluster.api import Role, Status
 from volstore.api.operator.health import SLOW_SYNC, SLOW_SYNCS
@@ -25,6 +28,14 @@ _LOOK_EVERY, _MEASURE_EVERY = 0.25, 0.01
 _DEADLINE = 10.0
 
 _log = structlog.get_logger("volstore.agent")
+
+
+class _Entry(Struct):
+    """An entry of the log that was appended after the time `not_before`. `took` has the members that confirmed it."""
+
+    index: int
+    not_before: float
+    took: dict[str, float]
 
 
 async def leave_when_slow(status: Callable[[], Status], transfer: Callable[[str, float], Awaitable[str]]) -> None:
@@ -50,30 +61,33 @@ async def _successor(status: Callable[[], Status]) -> str | None:
     """Return a server that was quick during SLOW_SYNCS slow syncs in a row, if a majority of the voters was. With fewer
     quick disks, every write would wait for a slow disk under any leader."""
     voters = [seen.member.name for seen in status().members if seen.member.voter]
-    slowest = dict.fromkeys(voters, 0.0)
-    for _ in range(SLOW_SYNCS):
-        quick = await _quick_members(status)
-        slowest = {name: max(seconds, quick[name]) for name, seconds in slowest.items() if name in quick}
-        if len(slowest) < majority(len(voters)):
-            return None
-    return min(slowest, key=slowest.__getitem__)
+    slowest, syncs = dict.fromkeys(voters, 0.0), 0
+    async with aclosing(_slow_syncs(status)) as measured:
+        async for quick in measured:
+            slowest = {name: max(seconds, quick[name]) for name, seconds in slowest.items() if name in quick}
+            if len(slowest) < majority(len(voters)):
+                break
+            if (syncs := syncs + 1) == SLOW_SYNCS:
+                return min(slowest, key=slowest.__getitem__)
+    return None
 
 
-async def _quick_members(status: Callable[[], Status]) -> dict[str, float]:
-    """Follow the log's next entry until this leader has synced it. Returns the members that were quick, each with the
-    seconds that it needed at most. Returns none if this server doesn't lead, or if its disk isn't slow."""
+async def _slow_syncs(status: Callable[[], Status]) -> AsyncGenerator[dict[str, float]]:
+    """Follow new entries for as long as this server leads and its syncs are slow. After each sync of such entries,
+    yield the members that were quick, each with the seconds that it needed at most."""
     clock = asyncio.get_running_loop().time
-    now, began = status(), clock()
-    index = now.last_index + 1
-    took: dict[str, float] = {}
+    now = status()
+    unsynced: list[_Entry] = []
     while now.role is Role.LEADER and now.last_sync_seconds > SLOW_SYNC:
-        if now.durable_index >= index:
-            return {name: seconds for name, seconds in took.items() if TIMES_QUICKER * seconds <= now.last_sync_seconds}
-        if now.last_index < index:
-            began = clock()
+        before, looked_at = now, clock()
         await asyncio.sleep(_MEASURE_EVERY)
         now = status()
-        for seen in now.members:
-            if seen.member.name != now.name and (seen.match_index or 0) >= index:
-                took.setdefault(seen.member.name, clock() - began)
-    return {}
+        if now.last_index > before.last_index:
+            unsynced.append(_Entry(now.last_index, looked_at, {}))
+        for entry, seen in product(unsynced, now.members):
+            if seen.member.name != now.name and (seen.match_index or 0) >= entry.index:
+                entry.took.setdefault(seen.member.name, clock() - entry.not_before)
+        if unsynced and unsynced[0].index <= now.durable_index:
+            limit = now.last_sync_seconds / TIMES_QUICKER
+            yield {name: seconds for name, seconds in unsynced[0].took.items() if seconds <= limit}
+            unsynced = [entry for entry in unsynced if entry.index > now.durable_index]
