@@ -69,6 +69,7 @@ class _Durations(HistogramMetricFamily):
 def families(node: ServerStatus, state: State, waiters: int, figures: Figures) -> Iterator[Metric]:
     """Yield the present values of the server's metrics."""
     yield gauge("up", "1 while the server answers", 1, version=node.version)
+    yield gauge("cluster_info", "1, with the ID of the server's cluster", 1, id=node.cluster_id)
     yield gauge("uptime_seconds", "Time since the server started", time.monotonic() - figures.started)
     if figures.certificate_expires is not None:
         yield gauge(

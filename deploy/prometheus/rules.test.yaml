@@ -8,48 +8,48 @@ tests:
     input_series:
       - {series: 'up{job="volstore", instance="s1"}', values: 1x240}
       - {series: 'up{job="volstore", instance="s2"}', values: 1x240}
-      - {series: 'volstore_raft_is_leader{instance="s1"}', values: 1x240}
-      - {series: 'volstore_raft_is_leader{instance="s2"}', values: 0x240}
-      - {series: 'volstore_raft_fault{instance="s1"}', values: 0x240}
-      - {series: 'volstore_log_fault{instance="s1"}', values: 0x240}
-      - {series: 'volstore_raft_has_reserve{instance="s1"}', values: 1x240}
-      - {series: 'volstore_raft_peer_lag_entries{instance="s1", peer="s2"}', values: 12x240}
-      - {series: 'volstore_raft_term{instance="s1"}', values: 3x240}
-      - {series: 'volstore_disk_free_bytes{instance="s1"}', values: 8e10x240}
-      - {series: 'volstore_disk_bytes{instance="s1"}', values: 1e11x240}
-      - {series: 'volstore_disk_free_inodes{instance="s1"}', values: 900x240}
-      - {series: 'volstore_disk_inodes{instance="s1"}', values: 1000x240}
-      - {series: 'volstore_tls_certificate_expires{instance="s1"}', values: 31536000x240}
-      - {series: 'volstore_last_backup_seconds{instance="s1"}', values: 0x240}
-      - {series: 'volstore_raft_sync_seconds_bucket{instance="s1", le="0.01"}', values: 0+40x240}
-      - {series: 'volstore_raft_sync_seconds_bucket{instance="s1", le="+Inf"}', values: 0+40x240}
-      - {series: 'volstore_host_mounts_broken{instance="s1"}', values: 0x240}
-      - {series: 'volstore_host_mounts_missing{instance="s1"}', values: 0x240}
-      - {series: 'volstore_host_volumes_unavailable{instance="s1"}', values: 0x240}
-      - {series: 'volstore_host_down_with_volumes{instance="s1"}', values: 0x240}
-      - {series: 'volstore_plugins_unhealthy{instance="s1"}', values: 0x240}
-      - {series: 'volstore_host_teardowns_stuck{instance="s1"}', values: 0x240}
-      - {series: 'volstore_host_operations_failing{instance="s1"}', values: 0x240}
+      - {series: 'volstore_raft_is_leader{job="volstore", instance="s1"}', values: 1x240}
+      - {series: 'volstore_raft_is_leader{job="volstore", instance="s2"}', values: 0x240}
+      - {series: 'volstore_raft_fault{job="volstore", instance="s1"}', values: 0x240}
+      - {series: 'volstore_log_fault{job="volstore", instance="s1"}', values: 0x240}
+      - {series: 'volstore_raft_has_reserve{job="volstore", instance="s1"}', values: 1x240}
+      - {series: 'volstore_raft_peer_lag_entries{job="volstore", instance="s1", peer="s2"}', values: 12x240}
+      - {series: 'volstore_raft_term{job="volstore", instance="s1"}', values: 3x240}
+      - {series: 'volstore_disk_free_bytes{job="volstore", instance="s1"}', values: 8e10x240}
+      - {series: 'volstore_disk_bytes{job="volstore", instance="s1"}', values: 1e11x240}
+      - {series: 'volstore_disk_free_inodes{job="volstore", instance="s1"}', values: 900x240}
+      - {series: 'volstore_disk_inodes{job="volstore", instance="s1"}', values: 1000x240}
+      - {series: 'volstore_tls_certificate_expires{job="volstore", instance="s1"}', values: 31536000x240}
+      - {series: 'volstore_last_backup_seconds{job="volstore", instance="s1"}', values: 0x240}
+      - {series: 'volstore_raft_sync_seconds_bucket{job="volstore", instance="s1", le="0.01"}', values: 0+40x240}
+      - {series: 'volstore_raft_sync_seconds_bucket{job="volstore", instance="s1", le="+Inf"}', values: 0+40x240}
+      - {series: 'volstore_host_mounts_broken{job="volstore", instance="s1"}', values: 0x240}
+      - {series: 'volstore_host_mounts_missing{job="volstore", instance="s1"}', values: 0x240}
+      - {series: 'volstore_host_volumes_unavailable{job="volstore", instance="s1"}', values: 0x240}
+      - {series: 'volstore_host_down_with_volumes{job="volstore", instance="s1"}', values: 0x240}
+      - {series: 'volstore_plugins_unhealthy{job="volstore", instance="s1"}', values: 0x240}
+      - {series: 'volstore_host_teardowns_stuck{job="volstore", instance="s1"}', values: 0x240}
+      - {series: 'volstore_host_operations_failing{job="volstore", instance="s1"}', values: 0x240}
       # HAProxy asks twice a second who leads, and Nomad's command line for what isn't done here.
-      - {series: 'volstore_http_requests_total{instance="s2", code="503", route="/v1/agent/health/leader"}', values: 0+120x240}
-      - {series: 'volstore_http_requests_total{instance="s2", code="501", route="/v1/volumes/snapshot"}', values: 0+120x240}
+      - {series: 'volstore_http_requests_total{job="volstore", instance="s2", code="503", route="/v1/agent/health/leader"}', values: 0+120x240}
+      - {series: 'volstore_http_requests_total{job="volstore", instance="s2", code="501", route="/v1/volumes/snapshot"}', values: 0+120x240}
     promql_expr_test: [{expr: 'ALERTS{alertstate="firing"}', eval_time: 4h}]
 
   - name: What goes wrong is said
     interval: 1m
     input_series:
       - {series: 'up{job="volstore", instance="s2"}', values: 0x240}
-      - {series: 'volstore_raft_is_leader{instance="s1"}', values: 0x240}
-      - {series: 'volstore_raft_fault{instance="s1"}', values: 1x240}
-      - {series: 'volstore_log_fault{instance="s1"}', values: 1x240}
-      - {series: 'volstore_raft_has_reserve{instance="s1"}', values: 0x240}
-      - {series: 'volstore_raft_peer_lag_entries{instance="s1", peer="s2"}', values: 20000x240}
-      - {series: 'volstore_raft_term{instance="s1"}', values: 0+1x240}
-      - {series: 'volstore_tls_certificate_expires{instance="s1"}', values: 864000x240}
-      - {series: 'volstore_raft_sync_seconds_bucket{instance="s1", le="0.1"}', values: 0x240}
-      - {series: 'volstore_raft_sync_seconds_bucket{instance="s1", le="0.4"}', values: 0+40x240}
-      - {series: 'volstore_raft_sync_seconds_bucket{instance="s1", le="+Inf"}', values: 0+40x240}
-      - {series: 'volstore_http_requests_total{instance="s1", code="500", route="/v1/volumes"}', values: 0+120x240}
+      - {series: 'volstore_raft_is_leader{job="volstore", instance="s1"}', values: 0x240}
+      - {series: 'volstore_raft_fault{job="volstore", instance="s1"}', values: 1x240}
+      - {series: 'volstore_log_fault{job="volstore", instance="s1"}', values: 1x240}
+      - {series: 'volstore_raft_has_reserve{job="volstore", instance="s1"}', values: 0x240}
+      - {series: 'volstore_raft_peer_lag_entries{job="volstore", instance="s1", peer="s2"}', values: 20000x240}
+      - {series: 'volstore_raft_term{job="volstore", instance="s1"}', values: 0+1x240}
+      - {series: 'volstore_tls_certificate_expires{job="volstore", instance="s1"}', values: 864000x240}
+      - {series: 'volstore_raft_sync_seconds_bucket{job="volstore", instance="s1", le="0.1"}', values: 0x240}
+      - {series: 'volstore_raft_sync_seconds_bucket{job="volstore", instance="s1", le="0.4"}', values: 0+40x240}
+      - {series: 'volstore_raft_sync_seconds_bucket{job="volstore", instance="s1", le="+Inf"}', values: 0+40x240}
+      - {series: 'volstore_http_requests_total{job="volstore", instance="s1", code="500", route="/v1/volumes"}', values: 0+120x240}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 4h
@@ -213,3 +213,52 @@ tests:
         eval_time: 7m
         exp_samples:
           - {labels: '{kind="of-a-later-release"}', value: 1}
+
+  - name: A healthy cluster neither hides nor shares the alerts of another, even if all servers of that one are down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="volstore", cluster="well", instance="w1"}', values: 1x240}
+      - {series: 'volstore_raft_is_leader{job="volstore", cluster="well", instance="w1"}', values: 1x240}
+      - {series: 'volstore_cluster_info{job="volstore", cluster="well", instance="w1", id="1"}', values: 1x240}
+      - {series: 'volstore_last_backup_seconds{job="volstore", cluster="well", instance="w1"}', values: 0x240}
+      - {series: 'volstore_services_down{job="volstore", cluster="well", instance="w1"}', values: 0x240}
+      - {series: 'up{job="volstore", cluster="sick", instance="s1"}', values: 1x240}
+      - {series: 'volstore_raft_is_leader{job="volstore", cluster="sick", instance="s1"}', values: 0x240}
+      - {series: 'volstore_cluster_info{job="volstore", cluster="sick", instance="s1", id="2"}', values: 1x240}
+      - {series: 'volstore_last_backup_seconds{job="volstore", cluster="sick", instance="s1"}', values: -90000x240}
+      - {series: 'volstore_services_down{job="volstore", cluster="sick", instance="s1"}', values: 1x240}
+      - {series: 'up{job="volstore", cluster="off", instance="o1"}', values: 0x240}
+      - {series: 'up{job="staging", instance="j1"}', values: 1x10 0x230}
+      - {series: 'volstore_raft_is_leader{job="staging", instance="j1"}', values: 1x10 stale}
+      - {series: 'up{job="no-volstore", instance="x1"}', values: 0x240}
+    promql_expr_test:
+      - expr: count by (alertname, job, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 4h
+        exp_samples:
+          - {labels: '{alertname="VolstoreNoLeader", job="volstore", cluster="sick"}', value: 1}
+          - {labels: '{alertname="VolstoreNoBackup", job="volstore", cluster="sick"}', value: 1}
+          - {labels: '{alertname="VolstoreServiceDown", job="volstore", cluster="sick"}', value: 1}
+          - {labels: '{alertname="VolstoreNoLeader", job="volstore", cluster="off"}', value: 1}
+          - {labels: '{alertname="VolstoreNoBackup", job="volstore", cluster="off"}', value: 1}
+          - {labels: '{alertname="VolstoreNodeDown", job="volstore", cluster="off"}', value: 1}
+          - {labels: '{alertname="VolstoreNoLeader", job="staging"}', value: 1}
+
+  - name: Two clusters under the same labels are pointed out
+    interval: 1m
+    input_series:
+      - {series: 'volstore_raft_is_leader{instance="a1"}', values: 1x20}
+      - {series: 'volstore_cluster_info{instance="a1", id="1"}', values: 1x20}
+      - {series: 'volstore_cluster_info{instance="b1", id="2"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="VolstoreClustersMixed"}', value: 1}
+
+  - name: A Prometheus that scrapes no server at all alarms
+    interval: 1m
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="VolstoreNoLeader"}', value: 1}

@@ -1,13 +1,27 @@
+# The servers of one cluster are those with the same labels `job` and `cluster` (see scrape.yaml). These labels come
+# from Prometheus, so that they still name a cluster whose servers are all down.
 groups:
   - name: volstore
     rules:
       - alert: VolstoreNoLeader
-        expr: sum(volstore_raft_is_leader) == 0 or absent(volstore_raft_is_leader)
+        # Under another job's name, a target that is down counts as a server if it answered as one within a day.
+        expr: >-
+          count by (job, cluster) (volstore_raft_is_leader or up{job="volstore"}
+          or (up and on (job, instance) max_over_time(volstore_raft_is_leader[1d])))
+          unless sum by (job, cluster) (volstore_raft_is_leader) > 0
+          or absent(up{job="volstore"} or volstore_raft_is_leader)
         for: 15s
         labels: {severity: critical}
         annotations:
           summary: volstore has no leader; writes and default reads fail
           action: run `volstore operator health`; a majority of the voters must run and reach each other
+      - alert: VolstoreClustersMixed
+        expr: count by (job, cluster) (count by (job, cluster, id) (volstore_cluster_info)) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "servers of {{ $value }} clusters have the same labels, so one cluster can hide the other's alerts"
+          action: give the targets of each cluster their own label `cluster`, as scrape.yaml shows
       - alert: VolstoreNodeDown
         expr: up{job="volstore"} == 0
         for: 1m
@@ -40,7 +54,7 @@ groups:
           action: its disk or its network is too slow for the load
       - alert: VolstoreSlowSync
         expr: >-
-          histogram_quantile(0.99, sum by (instance, le) (rate(volstore_raft_sync_seconds_bucket[5m]))) > 0.1
+          histogram_quantile(0.99, sum by (job, cluster, instance, le) (rate(volstore_raft_sync_seconds_bucket[5m]))) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -66,8 +80,8 @@ groups:
       - alert: VolstoreNoBackup
         # A server forgets its last backup when it restarts, Prometheus doesn't.
         expr: >-
-          time() - max(max_over_time(volstore_last_backup_seconds[1d])) > 86400
-          or absent_over_time(volstore_last_backup_seconds[1d])
+          count by (job, cluster) (volstore_raft_is_leader or up{job="volstore"})
+          unless time() - max by (job, cluster) (max_over_time(volstore_last_backup_seconds[1d])) <= 86400
         for: 2h
         labels: {severity: warning}
         annotations:
@@ -84,7 +98,7 @@ groups:
       - alert: VolstoreErrors
         # Without what is answered so by design: health checks of servers that don't lead, and what only Nomad does (501).
         expr: >-
-          sum by (instance) (
+          sum by (job, cluster, instance) (
           rate(volstore_http_requests_total{code=~"5..", code!="501", route!~"/v1/agent/health.*"}[5m])) > 0.1
         for: 5m
         labels: {severity: warning}
@@ -95,7 +109,7 @@ groups:
       - alert: VolstoreProblem
         # This covers every kind of problem, also those of later releases, except the kinds with an alert below.
         expr: >-
-          max by (kind) (volstore_problems{weight="problem",
+          max by (job, cluster, kind) (volstore_problems{weight="problem",
           kind!~"mount-broken|mount-missing|unmount-stuck|start-refused|host-volume-unavailable|node-down",
           kind!~"storage-fault|disk-gone|plugin-unhealthy|schedule-fails|service-down|service-failing|standbys-blocked",
           kind!~"no-standby|standby-unfit|several-writers|address-shared|failover-blocked|failover-paused|fence-device",
@@ -107,7 +121,7 @@ groups:
           summary: "volstore has {{ $value }} problems of the kind {{ $labels.kind }}"
           action: "`volstore status` names them and the cures"
       - alert: VolstoreMountBroken
-        expr: max(volstore_host_mounts_broken) > 0
+        expr: max by (job, cluster) (volstore_host_mounts_broken) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -115,7 +129,7 @@ groups:
           action: >-
             `volstore operator health` names them; repair the storage, stop their users, then unmount and mount again
       - alert: VolstoreVolumeNearlyFull
-        expr: max by (namespace, volume) (volstore_volume_nearly_full) > 0
+        expr: max by (job, cluster, namespace, volume) (volstore_volume_nearly_full) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -123,28 +137,28 @@ groups:
           action: >-
             free space in it, or grow it with `volstore volume expand`; `GET /v1/volumes/usage?namespace=*` lists the fullest
       - alert: VolstoreStorageNearlyFull
-        expr: max(volstore_storage_nearly_full) > 0
+        expr: max by (job, cluster) (volstore_storage_nearly_full) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} exports, folders or volume groups have used 80% of their space, inodes or metadata"
           action: "`volstore operator health` names them, and the commands that free room"
       - alert: VolstoreStorageFault
-        expr: max(volstore_storage_faults) > 0
+        expr: max by (job, cluster) (volstore_storage_faults) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "storages have {{ $value }} faults, such as a missing disk or a volume whose data is gone"
           action: "`volstore operator health` names each, with its cure"
       - alert: VolstoreVolumeAbnormal
-        expr: max(volstore_volumes_abnormal) > 0
+        expr: max by (job, cluster) (volstore_volumes_abnormal) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "plugins find {{ $value }} mounted volumes abnormal"
           action: "`volstore operator health` names them, with their plugins' reasons"
       - alert: VolstoreVolumeNotMounted
-        expr: max(volstore_host_mounts_missing) > 0
+        expr: max by (job, cluster) (volstore_host_mounts_missing) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -152,14 +166,14 @@ groups:
           action: >-
             `volstore operator health` names them, their nodes and the reasons
       - alert: VolstoreStartRefused
-        expr: max(volstore_host_starts_refused) > 0
+        expr: max by (job, cluster) (volstore_host_starts_refused) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} containers or mounts are down, as they are refused their volumes"
           action: "`volstore operator health` names them, their nodes and the refusals"
       - alert: VolstoreHostVolumeUnavailable
-        expr: max(volstore_host_volumes_unavailable) > 0
+        expr: max by (job, cluster) (volstore_host_volumes_unavailable) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -167,7 +181,7 @@ groups:
           action: >-
             `volstore operator health` names them and their nodes; stop their services, as the empty paths may be writable
       - alert: VolstoreNodeDownWithVolumes
-        expr: max(volstore_host_down_with_volumes) > 0
+        expr: max by (job, cluster) (volstore_host_down_with_volumes) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -175,7 +189,7 @@ groups:
           action: >-
             `volstore operator health` names them; start each again, or make sure that it is off and then fence it
       - alert: VolstoreServiceDown
-        expr: max(volstore_services_down) > 0
+        expr: max by (job, cluster) (volstore_services_down) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -183,7 +197,7 @@ groups:
           action: >-
             `volstore operator health` names each, with the cause and what to do
       - alert: VolstoreServiceFailing
-        expr: max(volstore_services_failing) > 0
+        expr: max by (job, cluster) (volstore_services_failing) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -191,7 +205,7 @@ groups:
           action: >-
             `volstore operator health` names the last failure and its host; read the log of `volstore run` there
       - alert: VolstoreNoStandby
-        expr: max(volstore_services_without_standby) > 0
+        expr: max by (job, cluster) (volstore_services_without_standby) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -199,7 +213,7 @@ groups:
           action: >-
             `volstore operator health` names them; start `volstore run` on another host, or remove its obstacle
       - alert: VolstoreOneGoodCopy
-        expr: max(volstore_volumes_one_copy) > 0
+        expr: max by (job, cluster) (volstore_volumes_one_copy) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -207,7 +221,7 @@ groups:
           action: >-
             `volstore status` says whether to wait, to start a host, or to replace a copy
       - alert: VolstoreNoUsableCopy
-        expr: max(volstore_volumes_no_copy) > 0
+        expr: max by (job, cluster) (volstore_volumes_no_copy) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -215,7 +229,7 @@ groups:
           action: >-
             `volstore status` names them and the cures
       - alert: VolstoreCopyStuck
-        expr: max(volstore_volumes_copy_stuck) > 0
+        expr: max by (job, cluster) (volstore_volumes_copy_stuck) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -223,7 +237,7 @@ groups:
           action: >-
             `volstore status` names the hosts
       - alert: VolstoreFailoverBlocked
-        expr: max(volstore_failover_blocked) > 0
+        expr: max by (job, cluster) (volstore_failover_blocked) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -231,7 +245,7 @@ groups:
           action: >-
             `volstore operator health` says why; if a host is certainly off, fence it by hand
       - alert: VolstoreHostPoweredOff
-        expr: max(volstore_failover_fences{state="off"}) > 0
+        expr: max by (job, cluster) (volstore_failover_fences{state="off"}) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -239,7 +253,7 @@ groups:
           action: >-
             `volstore operator failover status` names them; find out why each fell silent, then switch it on
       - alert: VolstoreFailoverUnfit
-        expr: max(volstore_failover_unfit + volstore_failover_paused) > 0
+        expr: max by (job, cluster) (volstore_failover_unfit + volstore_failover_paused) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -247,7 +261,7 @@ groups:
           action: >-
             `volstore operator health` says why
       - alert: VolstorePluginUnhealthy
-        expr: max(volstore_plugins_unhealthy) > 0
+        expr: max by (job, cluster) (volstore_plugins_unhealthy) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -255,7 +269,7 @@ groups:
           action: >-
             `volstore operator health` names them, and `volstore plugin status --verbose ID` says what their nodes report
       - alert: VolstoreSnapshotsFailing
-        expr: max(volstore_snapshot_schedules_failing) > 0
+        expr: max by (job, cluster) (volstore_snapshot_schedules_failing) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -263,7 +277,7 @@ groups:
           action: >-
             `volstore operator health` names them and the errors
       - alert: VolstoreVolumeBackupOverdue
-        expr: max(volstore_volume_backups_overdue) > 0
+        expr: max by (job, cluster) (volstore_volume_backups_overdue) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -271,7 +285,7 @@ groups:
           action: >-
             `volstore operator health` names them and the errors
       - alert: VolstoreVolumeBackupDamaged
-        expr: max(volstore_volume_backups_damaged) > 0
+        expr: max by (job, cluster) (volstore_volume_backups_damaged) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -279,7 +293,7 @@ groups:
           action: >-
             `volstore operator health` names them, and says how to repair them or give them up
       - alert: VolstoreVolumeBackupDoubtful
-        expr: max(volstore_volume_backups_doubtful) > 0
+        expr: max by (job, cluster) (volstore_volume_backups_doubtful) > 0
         for: 1h
         labels: {severity: warning}
         annotations:
@@ -287,7 +301,7 @@ groups:
           action: >-
             `volstore operator health` names them and the cures
       - alert: VolstoreVolumeStuck
-        expr: max(volstore_host_teardowns_stuck + volstore_host_operations_failing) > 0
+        expr: max by (job, cluster) (volstore_host_teardowns_stuck + volstore_host_operations_failing) > 0
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -10,6 +10,9 @@ scrape_configs:
       ca_file: /etc/volstore/tls/ca.pem
     static_configs:
       - targets: ["10.0.0.1:4646", "10.0.0.2:4646", "10.0.0.3:4646"]
+        # The alerts tell clusters apart by this label. Give each further cluster an entry with another value, and
+        # append its authority to ca_file.
+        labels: {cluster: production}
 
 rule_files:
   - rules.yaml

@@ -115,6 +115,12 @@ def test_alerts_use_series_that_a_node_has() -> None:
         assert set(re.findall(r"volstore_[a-z_]+", rule["expr"])) <= has, rule["alert"]
 
 
+def test_no_alert_sums_up_several_clusters() -> None:
+    for rule in rules():
+        for grouping in re.findall(r"\b(?:sum|max|min|avg|count)\b( by \([^)]*\))?", rule["expr"]):
+            assert grouping.startswith(" by (job, cluster"), rule["alert"]
+
+
 def test_every_alert_fires_when_it_should_and_none_for_a_healthy_cluster() -> None:
     tests = DEPLOY / "prometheus/rules.test.yaml"
     assert set(re.findall(r'alertname="(\w+)"', tests.read_text())) == {rule["alert"] for rule in rules()}
