@@ -12,6 +12,7 @@ from volstore.api.health import registry_backups
 from volstore.api.health.early_mounts import of_early_mounts
 from volstore.api.health.flapping import Flapping
 from volstore.api.health.local_volumes import of_local_volumes
+from volstore.api.health.lost_servers import of_lost_servers
 from volstore.api.health.notifications import of_notifications
 from volstore.api.health.server_hosts import with_too_few_servers
 from volstore.api.health.versions import of_versions
@@ -99,6 +100,7 @@ def _key(volume: Volume) -> Key:
 
 CHECKS = [
     Check(lambda seen: servers.judge(seen.asked, seen.reports).problems if seen.asked else ()),
+    Check(lambda seen: of_lost_servers(seen.state, seen.asked), _of_no_volume),
     Check(lambda seen: of_clones(seen.state, seen.now), _of_no_volume),
     Check(lambda seen: writers.of_disks(seen.state), lambda seen, volume: writers.of_volume(seen.state, volume)),
     Check(

@@ -82,7 +82,7 @@ def as_facts(state: State, problems: Sequence[Problem]) -> list[Problem]:
             found[position] = found[position]._replace(given_cure="")
         elif problem.kind == NODE_OFF and problem.node_id not in node_ids:  # This host has no heading.
             host = Host(node_name(state, problem.node_id), problem.node_id)
-            found[position] = problem._replace(given_cure=_replacing(state, [host]))
+            found[position] = problem._replace(given_cure=replacing(state, [host]))
     return found
 
 
@@ -124,13 +124,14 @@ def _cure(state: State, hosts: Sequence[Host], idle: set[Host]) -> str:
             sentences.append(f"{lead}, make sure that it is off, and run `{command_line('node fence', word)}`.")
         elif host in idle:
             sentences.append(f"{lead}, run `{command_line('node drain', word)}`.")
-    return " ".join([*sentences, _replacing(state, hosts)])
+    return " ".join([*sentences, replacing(state, hosts)])
 
 
-def _replacing(state: State, hosts: Sequence[Host]) -> str:
+def replacing(state: State, hosts: Sequence[Host]) -> str:
+    """Word the command for hosts that are gone for good."""
     words = [_word(state, host) for host in hosts]
     condition = f"If {' and '.join(words)} {'are' if words[1:] else 'is'} gone for good"
-    if unchecked(state):
+    if state.attachments.used and unchecked(state):
         command = command_line("node replace --hosts-checked", *words)
         return f"{condition}, and `volstore node status` lists every other host, run `{command}`."
     return f"{condition}, run `{command_line('node replace', *words)}`."
