@@ -11,9 +11,11 @@ from cluster.member.sessions import ReplicatedState
 from cluster.options import Options
 from cluster.ports import Disk, Random
 from cluster.raft.membership import Configuration, Configurations
+from cluster.sealing import Keyring, Seals
 from cluster.storage import identity
 from cluster.storage.identity import DataIdentity, Refusal
 from cluster.storage.journal import Journal, JournalError, JournalFailed
+from cluster.storage.replay import recover
 from cluster.storage.sealed_disk import SealedDisk
 from cluster.storage.snapshots import Found, SnapshotMeta, SnapshotStore
 
@@ -51,6 +53,16 @@ async def boot(options: Options, state: ReplicatedState, disk: Disk, snapshot_di
         raise
 
 
+def rehearse(disk: Disk, keys: Keyring, who: DataIdentity) -> None:
+    """Read the log and the snapshots as a start does, and raise LogError as `boot` would. This takes no lock, and
+    changes nothing. Blocks."""
+    try:
+        base_index = recover(disk, Seals(keys, who.incarnation)).view.base_index
+        _choose(base_index, SnapshotStore(SealedDisk(disk, keys, who.incarnation)).survey())
+    except (JournalError, OSError, ValueError) as error:
+        raise LogError(f"the data directory can't be used: {error}") from error
+
+
 async def _boot(options: Options, state: ReplicatedState, disk: Disk, snapshot_disk: Disk, random: Random) -> Booted:
     who = identity.claim(disk, options.cluster_id, options.name, random)
     journal = await disk.run(
@@ -81,7 +93,7 @@ async def _restore_from(
     """Load the newest intact snapshot into `state`, and check that the log continues from there."""
     store = SnapshotStore(SealedDisk(snapshot_disk, options.keys, who.incarnation))
     found = await snapshot_disk.run(store.load)
-    snapshot = _choose(journal, found)
+    snapshot = _choose(journal.base_index, found)
     configuration = Configuration(options.members)
     if snapshot is not None:
         await _restore(state, store, snapshot)
@@ -95,16 +107,16 @@ async def _restore_from(
     return Booted(who, refusal, journal, store, Configurations(configuration), applied)
 
 
-def _choose(journal: Journal, found: Found) -> SnapshotMeta | None:
+def _choose(base_index: int, found: Found) -> SnapshotMeta | None:
     """Return the snapshot to start from.
 
     Raises LogError if the log builds on a snapshot that can't be read (see INTERNALS.md, hole "unreadable snapshot").
     """
     snapshot = found.intact[0] if found.intact else None
-    if journal.base_index > (snapshot.index if snapshot is not None else 0):
+    if base_index > (snapshot.index if snapshot is not None else 0):
         reason = str(found.damaged[0]) if found.damaged else "there is none"
         raise LogError(
-            f"the log starts after entry {journal.base_index} and no sound snapshot reaches it ({reason}): "
+            f"the log starts after entry {base_index} and no sound snapshot reaches it ({reason}): "
             "this disk can't be trusted, replace the member by a new one"
         )
     return snapshot

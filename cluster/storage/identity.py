@@ -58,13 +58,18 @@ def claim(disk: Disk, cluster_id: str, name: str, random: Random) -> DataIdentit
     # Sync again: if an earlier run failed to sync the folder, the file is visible but would be lost in a power cut.
     disk.sync_folder()
     found = _read(disk)
+    check_owner(found, cluster_id, name)
+    return found
+
+
+def check_owner(found: DataIdentity, cluster_id: str, name: str) -> None:
+    """Raises LogError if a directory with this identity belongs to another member."""
     if found.cluster_id != cluster_id:
         raise LogError(
             f"the data directory belongs to cluster {found.cluster_id!r}, this server is configured for {cluster_id!r}"
         )
     if found.name != name:
         raise LogError(f"the data directory belongs to member {found.name!r}, this server is configured as {name!r}")
-    return found
 
 
 def replace(disk: Disk, identity: DataIdentity) -> None:

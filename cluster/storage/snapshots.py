@@ -23,6 +23,7 @@ from cluster.storage.snapshot_format import Encoder, SnapshotDamaged, SnapshotMe
 __all__ = ["Found", "Incoming", "SnapshotDamaged", "SnapshotMeta", "SnapshotStore"]
 
 FOLDER = "snapshots"
+_UNFINISHED = (".tmp", ".part")
 _STEP_BYTES = 512 << 10
 _READ_GRACE_SECONDS = 60.0
 _BAD_BYTES = (errno.EIO, errno.EBADMSG)
@@ -64,20 +65,25 @@ class SnapshotStore:
         # If the folder's sync failed, a snapshot's name is visible but would be lost in a power cut. Sync again before
         # the journal drops the entries that the snapshot covers.
         self._disk.sync_folder(FOLDER)
-        self._intact, damaged = [], []
         for name in self._disk.list(FOLDER):
-            path = f"{FOLDER}/{name}"
-            if name.endswith((".tmp", ".part")):
-                self._disk.remove(path)
+            if name.endswith(_UNFINISHED):
+                self._disk.remove(f"{FOLDER}/{name}")
+        found = self.survey()
+        self._intact = list(found.intact)
+        return found
+
+    def survey(self) -> Found:
+        """Verify all snapshots, and change nothing. Blocks. Raises OSError."""
+        intact: list[SnapshotMeta] = []
+        damaged = []
+        for name in self._disk.list(FOLDER) if FOLDER in self._disk.list() else ():
+            if name.endswith(_UNFINISHED):
                 continue
             try:
-                for meta in self._verified(path):
-                    if meta is not None:
-                        self._intact.append(meta)
+                intact += filter(None, self._verified(f"{FOLDER}/{name}"))
             except SnapshotDamaged as error:
                 damaged.append(error)
-        self._intact.sort(key=_position, reverse=True)
-        return Found(tuple(self._intact), tuple(damaged))
+        return Found(tuple(sorted(intact, key=_position, reverse=True)), tuple(damaged))
 
     def latest(self) -> SnapshotMeta | None:
         """The newest intact snapshot."""

@@ -72,3 +72,9 @@ def test_the_key_of_a_new_authority_signs_once_the_server_trusts_it(tmp_path):
         renew(config, before)
     assert renew(config, tls_of(config, before))
     assert issued_by(read_certificates(config.tls_cert_file), read_certificates(new.certificate))
+
+
+def test_http_names_reach_the_certificate_unless_no_certificate_can_have_them(tmp_path):
+    config = server(tmp_path, http_names=["registry.example", "10.0.0.9", "dot.", "server.global.volstore"])
+    assert (renew(config), renew(config)) == (True, False)
+    assert {"registry.example", "10.0.0.9", "s1.lan"} <= set(hosts_of(read_certificates(config.tls_cert_file)[0]))

@@ -159,8 +159,9 @@ SETTINGS: tuple[Setting, ...] = (
         "http_names",
         "NAME",
         name,
-        "Further DNS names of this server. A browser without a token may use only these names, the name in "
-        "http_advertise, or an IP address.",
+        "Further DNS names by which clients call this server, such as one name for all servers. With tls_ca_key_file, "
+        "the server adds them to its certificate. A server that joins by token takes them over. A browser without a "
+        "token may use only these names, the name in http_advertise, or an IP address.",
         "none",
         True,
         many=True,

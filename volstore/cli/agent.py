@@ -13,7 +13,7 @@ import click
 from volstore.agent.config import AgentConfig, ConfigError, load
 from volstore.agent.settings import CONFIG_VARIABLE, DEV_DEFAULTS, SETTINGS, TABLE
 from volstore.cli_common.arguments import SingleDash, sections_of
-from volstore.cli_common.output import complain
+from volstore.cli_common.output import complain, echo
 
 
 class BadConfiguration(click.ClickException):
@@ -58,7 +58,11 @@ def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
 @click.command(
     cls=SingleDash,
     sections=sections_of([setting.name for setting in SETTINGS], _SECTIONS),
-    examples=["volstore agent --dev", "volstore agent --config /etc/volstore/volstore.toml"],
+    examples=[
+        "volstore agent --dev",
+        "volstore agent --config /etc/volstore/volstore.toml",
+        "volstore agent --check --config /etc/volstore/volstore.toml",
+    ],
 )
 @click.option("--config", "config_file", metavar="FILE", help=f"TOML file with settings. [{CONFIG_VARIABLE}]")
 @click.option(
@@ -66,11 +70,17 @@ def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
     is_flag=True,
     help=f"Run one server for experiments, on loopback, with a sample plugin; data in {DEV_DEFAULTS['data_dir']}.",
 )
+@click.option(
+    "--check",
+    is_flag=True,
+    help="Start nothing and change nothing; exit with 2 if the server couldn't start with these settings. The server "
+    "may be running. Root checks with the rights of the data directory's owner.",
+)
 @click.option("--fresh", is_flag=True, help="With --dev: wipe its data first.")
 @click.option("--with-node", is_flag=True, help="With --dev, as root: a node agent, a small real plugin, and a volume.")
 @_settings
 def agent(
-    config_file: str | None, dev: bool, fresh: bool, with_node: bool, **flags: str | tuple[str, ...] | None
+    config_file: str | None, dev: bool, check: bool, fresh: bool, with_node: bool, **flags: str | tuple[str, ...] | None
 ) -> int:
     """Run a server.
 
@@ -96,6 +106,8 @@ def agent(
         raise BadConfiguration("--with-node mounts file systems: run it as root, or leave it out for the sample plugin")
     for warning in warnings:
         complain(f"Warning: {warning}")
+    if check:
+        return _check(config, read)
     if config.dev:
         from volstore.server.offline import OfflineError, prepare_dev_directory
 
@@ -106,3 +118,19 @@ def agent(
     from volstore.server.process import run  # This is imported here, because it loads the whole server.
 
     return run(config, lambda: read()[0], with_node=with_node)
+
+
+def _check(config: AgentConfig, read: Callable[[], object]) -> int:
+    # These are imported here, because they load the whole server.
+    from volstore.server import logs
+    from volstore.server.config import check
+
+    user = check.become_the_servers_user(config)
+    logs.configure("warning", config.log_format)
+    try:
+        read()  # The server's user must be able to read the settings too.
+        check.check(config)
+    except ConfigError as error:
+        raise BadConfiguration(f"{error} (checked as the user {user})") from None
+    echo(f"The server {config.name} can start with these settings, as the user {user}")
+    return 0

@@ -21,7 +21,7 @@ import click
 
 from volstore.cli_common.arguments import Duration, Group, connected, output_options, read_file, reading
 from volstore.cli_common.drawn_secrets import with_new_secret
-from volstore.cli_common.output import Failed, Form, NotFound, complain, echo, failing, table
+from volstore.cli_common.output import Failed, Form, NotFound, complain, echo, end_of, failing, table
 from volstore.cli_common.paging import Paging, choice_options
 from volstore.cli_common.questions import confirm, yes_option
 from volstore.cli_common.setup_options import SetupOptions
@@ -76,6 +76,7 @@ def setup() -> None:
 @setup.command(
     examples=[
         "volstore setup server",
+        "volstore setup server --host 10.0.0.1 --host registry.example.org",
         "volstore setup server --join - --host 10.0.0.2",
         "volstore setup server --join - --replicated 50GiB --reset-on-failure",
     ],
@@ -85,7 +86,14 @@ def setup() -> None:
 @_join
 @_plugin
 @_name
-@click.option("--host", metavar="HOST", help="The address or DNS name at which others reach it. [its IP address]")
+@click.option(
+    "--host",
+    "hosts",
+    metavar="HOST",
+    multiple=True,
+    help="The address or DNS name at which others reach it. Each further --host is a name by which clients call the "
+    "cluster; servers that join get those names too. [its IP address]",
+)
 @click.option("--port", type=click.IntRange(1, 65534), help="The port of HTTPS; Raft has the next one. [4646]")
 @click.option(
     "--ca-cert",
@@ -105,7 +113,7 @@ def setup() -> None:
 def server(
     join: str | None,
     name: str | None,
-    host: str | None,
+    hosts: tuple[str, ...],
     port: int | None,
     ca_cert: Path | None,
     strict_register: str | None,
@@ -132,7 +140,8 @@ def server(
     if join is not None and ca_cert is not None:
         raise click.UsageError("--ca-cert is for a new cluster: with --join the token pins the authority")
     is_strict = None if strict_register is None else strict_register == "true"
-    wishes = Wishes(_token(join, "server"), name, None if host is None else _host(host), port, ca_cert, is_strict)
+    host, names = _host(hosts[0]) if hosts else None, tuple(map(_host, hosts[1:]))
+    wishes = Wishes(_token(join, "server"), name, host, port, ca_cert, is_strict, names)
     machine = Machine(directory)
     options = _for_other_machines({"plugins", *storage})
     own_node = OwnNode(machine, plugins, storage, options) if options else None
@@ -314,7 +323,7 @@ def create(client: SyncClient, role: str, ttl: float | None, without: tuple[str,
         made = with_new_secret(client, "/v1/join/token", {**body, "Without": without} if without else body)
     if not form.prints(made):
         echo(made["Token"])
-        complain(f"Its ID is {made['AccessorID']}. Until {_end(made)}, `volstore setup {role} --join -` takes it")
+        complain(f"Its ID is {made['AccessorID']}. Until {end_of(made)}, `volstore setup {role} --join -` takes it")
 
 
 @tokens.command("list", examples=["volstore setup token list"])
@@ -328,7 +337,7 @@ def list_tokens(client: SyncClient, paging: Paging, form: Form) -> None:
     if form.prints(found):
         return
     if found:
-        rows = [[token["AccessorID"], token["Type"].removeprefix(_TYPE), _end(token)] for token in found]
+        rows = [[token["AccessorID"], token["Type"].removeprefix(_TYPE), end_of(token)] for token in found]
         table(["ID", "Role", "Expires"], rows)
     else:
         complain("No join tokens; see volstore setup token create --help")
@@ -357,11 +366,6 @@ def revoke(client: SyncClient, id: str) -> None:
 def _listed(client: SyncClient) -> list[dict[str, str]]:
     with failing("listing join tokens"):
         return list(client.get("/v1/acl/tokens", filter=f'Type matches "^{_TYPE}"'))
-
-
-def _end(token: dict[str, str]) -> str:
-    """Format the time at which the token expires, in local time."""
-    return f"{datetime.fromisoformat(token['ExpirationTime']).astimezone():%Y-%m-%d %H:%M:%S}"
 
 
 def _id_of(client: SyncClient, text: str) -> str:

@@ -14,6 +14,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, redirect_stdout
 from dataclasses import dataclass
+from datetime import datetime
 from io import StringIO
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -249,6 +250,12 @@ def only_match(
             show(found)
         raise Failed(f'Prefix "{wanted}" matched multiple {what}s ({len(found)}); give the whole ID')
     return found[0]
+
+
+def end_of(token: Mapping[str, Any]) -> str:
+    """Format the time at which a token expires, in local time."""
+    end = token.get("ExpirationTime")
+    return f"{datetime.fromisoformat(end).astimezone():%Y-%m-%d %H:%M:%S}" if end else "never"
 
 
 def ago(nanoseconds: object, now: float) -> str:

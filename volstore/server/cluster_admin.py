@@ -187,7 +187,7 @@ async def cluster_to_serve(config: AgentConfig, members: MembersClient) -> str:
     """
     held = _held(config)
     if held is None:
-        _check_first_start(config)
+        check_first_start(config)
     if config.cluster_id_given:
         if held is None:
             await check_safeguards(config, members)
@@ -216,7 +216,7 @@ def _held(config: AgentConfig) -> identity.DataIdentity | None:
         disk.close()
 
 
-def _check_first_start(config: AgentConfig) -> None:
+def check_first_start(config: AgentConfig) -> None:
     """Raise LogError unless `servers` lists this server at its advertised address. This matters only at the first
     start. Later the log has the members' addresses, and `servers` may be outdated."""
     listed = next(server.address for server in config.servers if server.name == config.name)
@@ -321,7 +321,7 @@ class LogAdmin:
             last_backup=self._last_backup,
             schedule=None if self.scheduled is None else self.scheduled.view(),
             notify_program="" if self.notifier is None else str(self.notifier.program() or ""),
-            notify_faults={} if self.notifier is None else dict(self.notifier.faults),
+            notify_faults={} if self.notifier is None else self.notifier.all_faults(),
             reload_fault=self.reload_fault,
             authorities=() if self.tls is None else tuple(map(key_digest, self.tls.authorities)),
             authority="" if self.tls is None else key_digest(self.tls.root),

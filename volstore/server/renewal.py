@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import datetime
 from collections.abc import Callable
+from contextlib import suppress
 
 import structlog
 
@@ -26,15 +27,30 @@ _log = structlog.get_logger("volstore.tls")
 
 
 def renew(config: AgentConfig, in_use: Tls | None = None) -> bool:
-    """Write a new certificate if the old one is due for renewal, or lacks the advertised address. Returns whether it
-    did. `in_use` is the TLS setup of the running server. Raises CertificateError if the renewal fails."""
+    """Write the certificate from `renewed`, if there is one, and return whether there was. Raises CertificateError."""
+    new, file = renewed(config, in_use), config.tls_cert_file
+    if new is None or file is None:
+        return False
+    try:
+        replace_private(file, new)
+    except OSError as error:
+        raise certificates.CertificateError(f"can't write {file}: {error.strerror}") from None
+    _log.info("certificate_renewed", file=str(file))
+    return True
+
+
+def renewed(config: AgentConfig, in_use: Tls | None = None) -> bytes | None:
+    """Sign a new certificate if the old one is due for renewal, or lacks the advertised address or one of http_names.
+    `in_use` is the TLS setup of the running server. Raises CertificateError if the renewal fails."""
     authority, file = authority_of(config), config.tls_cert_file
     if authority is None or authority.key_file is None or file is None:
-        return False
+        return None
     now, old = datetime.datetime.now(datetime.UTC), certificates.read_certificates(file)[0]
-    hosts, advertised = certificates.hosts_of(old), host_and_port(config.http_advertise)[0]
-    if not authority.is_due(old, now) and advertised in hosts:
-        return False
+    # A name that no certificate can have is left out, because it must not keep the server from renewing.
+    wanted = [host_and_port(config.http_advertise)[0], *filter(certificates.can_prove, config.http_names)]
+    hosts = certificates.hosts_of(old)
+    if not authority.is_due(old, now) and set(wanted) <= set(hosts):
+        return None
     if not {config.name, certificates.role_name(certificates.Role.SERVER, config.region)} <= certificates.names_of(old):
         raise certificates.CertificateError(f"{file} is not the certificate of the server {config.name}")
     crl = config.tls_crl_file
@@ -44,15 +60,9 @@ def renew(config: AgentConfig, in_use: Tls | None = None) -> bool:
         raise certificates.CertificateError(
             f"the authority of {authority.key_file} is new: reload all servers, so that they trust it"
         )
-    new = authority.sign(
-        certificates.read_public_key(file), certificates.Role.SERVER, config.name, (*hosts, advertised), now
+    return authority.sign(
+        certificates.read_public_key(file), certificates.Role.SERVER, config.name, (*hosts, *wanted), now
     )
-    try:
-        replace_private(file, new)
-    except OSError as error:
-        raise certificates.CertificateError(f"can't write {file}: {error.strerror}") from None
-    _log.info("certificate_renewed", file=str(file))
-    return True
 
 
 def renew_before_start(config: AgentConfig) -> None:
@@ -65,12 +75,15 @@ def renew_before_start(config: AgentConfig) -> None:
 
 
 async def keep_renewed(
-    present: Callable[[], tuple[AgentConfig, Tls | None]], use: Callable[[], None], report: Callable[[bool, str], None]
+    present: Callable[[], tuple[AgentConfig, Tls | None]],
+    use: Callable[[], None],
+    report: Callable[[bool, str], None],
+    new_names: asyncio.Event,
 ) -> None:
     """Renew the certificate whenever it is due, until cancelled.
 
     `use` makes the server read the new file, and may raise TlsError. After each try, `report` is called with whether
-    the server has the authority's key, and with the failure or "".
+    the server has the authority's key, and with the failure or "". Setting `new_names` causes a try at once.
     """
     is_unused, last = False, ""
     while True:
@@ -86,4 +99,6 @@ async def keep_renewed(
             _log.warning("certificate_not_renewed", reason=fault)
         last = fault
         report(config.tls_ca_key_file is not None, fault)
-        await asyncio.sleep(min(LONGEST_PAUSE, config.tls_cert_lifetime / 20))
+        new_names.clear()
+        with suppress(TimeoutError):
+            await asyncio.wait_for(new_names.wait(), min(LONGEST_PAUSE, config.tls_cert_lifetime / 20))

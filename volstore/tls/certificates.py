@@ -289,6 +289,11 @@ def hosts_of(certificate: x509.Certificate) -> list[str]:
     return [host for host in hosts if not host.endswith(ROLES)]
 
 
+def can_prove(name: str) -> bool:
+    """Whether a server's certificate may have this DNS name among its hosts."""
+    return bool(_HOST.fullmatch(name)) and not name.lower().endswith(ROLES)
+
+
 def _signed(below: x509.Certificate, above: x509.Certificate) -> bool:
     try:
         below.verify_directly_issued_by(above)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+from datetime import datetime
 from pathlib import Path
 
 import pytest
@@ -98,6 +99,8 @@ async def test_a_policy_and_its_token_go_through_their_lives(
     assert created["Expiration Time"] > created["Create Time"]
     listed = (await cli("acl", "token", "list")).stdout.splitlines()
     assert {line.split("  ")[0] for line in listed[1:]} == {"Bootstrap Token", "ops"}
+    end = f"{datetime.fromisoformat(created['Expiration Time']).astimezone():%Y-%m-%d %H:%M:%S}"
+    assert {line.rpartition("  ")[2] for line in listed} == {"Expires", "never", end}
     assert created["Secret ID"] not in (await cli("acl", "token", "info", created["Accessor ID"])).stdout
 
     changed = shown((await cli("acl", "token", "update", "-name", "new", created["Accessor ID"])).stdout)

@@ -11,6 +11,7 @@ from volstore.formats.toml import toml
 from volstore.server.config.safeguards import HANDED_ON, NOT_HANDED_ON, SET_BY_SETUP, handover
 
 _UNLIKE_ANY_DEFAULT = {
+    "http_names": ["registry.example", "other.example"],
     "audit_file": "audit.jsonl",
     "backup_to": "/backups",
     "follow_moves": "false",

@@ -12,7 +12,7 @@ from typing import Any
 import click
 
 from volstore.cli_common.arguments import Group, connected, output_options, read_file, read_parsed, reading
-from volstore.cli_common.output import Failed, Form, complain, echo, failing, fields, print_json, table
+from volstore.cli_common.output import Failed, Form, complain, echo, end_of, failing, fields, print_json, table
 from volstore.cli_common.short_ids import find_token, only_one, with_whole_id
 from volstore.cli_common.verbs import add_delete, add_list
 from volstore.client import ClientError, HttpError, SyncClient, segment
@@ -47,7 +47,7 @@ add_list(
     example="volstore acl token list",
     route="/v1/acl/tokens",
     doing="listing ACL tokens",
-    columns={"Name": "Name", "Type": "Type", "Global": "Global", "Accessor ID": "AccessorID"},
+    columns={"Name": "Name", "Type": "Type", "Global": "Global", "Accessor ID": "AccessorID", "Expires": end_of},
     empty="No tokens found",
 )
 

@@ -38,7 +38,7 @@ HANDED_ON = (
     *("max_connections", "max_connections_per_client"),
     *("http_head_timeout", "http_body_timeout", "http_send_timeout", "http_idle_timeout"),
     *("min_heartbeat_ttl", "heartbeat_grace", "max_heartbeats_per_second"),
-    *("node_gc_threshold", "node_gc_running_claims"),
+    *("node_gc_threshold", "node_gc_running_claims", "http_names"),
 )
 """A server that joins by token takes these settings over. They decide how the cluster behaves, which must not depend on
 which server leads or answers."""
@@ -48,7 +48,7 @@ SET_BY_SETUP = (
 )
 """`volstore setup` gives a joining server these settings, and the files that they name, from the rest of the answer."""
 NOT_HANDED_ON = (
-    *("name", "data_dir", "datacenter", "http_addr", "http_advertise", "http_names", "raft_addr", "raft_advertise"),
+    *("name", "data_dir", "datacenter", "http_addr", "http_advertise", "raft_addr", "raft_advertise"),
     *("log_level", "log_format", "insecure_bind", "join_unguarded", "servers", "cluster_id", "acl_bootstrap_hash"),
     "notify_program",  # Only a host's own settings may name a program that it runs.
     "tls_verify_https_client",  # Setup has no client certificate, so it could not reach its own server.
@@ -72,6 +72,7 @@ def handover(config: AgentConfig) -> Handover:
     can't be read."""
     defaults = {setting: given.value for setting, given in TABLE.defaults().items()}
     defaults["follow_moves"] = True  # That is the default with TLS, which a server that joins by token always has.
+    defaults["http_names"] = ()
     values = {setting: getattr(config, setting) for setting in HANDED_ON}
     if config.raft_multiplier > 1:  # A single time would switch the multiplier off, so all three go, or none does.
         times = multiplied_times(config.raft_multiplier)
@@ -89,11 +90,13 @@ def handover(config: AgentConfig) -> Handover:
     )
 
 
-def _written(setting: str, value: object) -> str | int | bool:
+def _written(setting: str, value: object) -> str | int | bool | list[str]:
     """Convert a setting's value into the form that a file of settings has."""
     if BY_NAME[setting].metavar == "DURATION":
         assert isinstance(value, int | float)
         return format_duration(value) if value else "0"
+    if isinstance(value, tuple):
+        return list(value)
     return value if isinstance(value, int) else str(value)
 
 

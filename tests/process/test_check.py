@@ -1,0 +1,101 @@
+"""`volstore agent --check` refuses what a start refuses, beside a running server, and changes nothing."""
+
+import os
+import socket
+import subprocess
+import sys
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from tests.csi.world import needs_root
+from tests.process.sites import a_site, restart
+from volstore.agent.config import ConfigError, load
+from volstore.server.config.check import check
+from volstore.server.config.keys import create_keys
+from volstore.setup.services import Processes
+from volstore.tls.certificates import Role, create_authority, create_certificate
+
+
+def agent(*arguments):
+    command = [sys.executable, "-m", "volstore", "agent", *map(str, arguments)]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=100, check=False)
+    return done.returncode, done.stdout + done.stderr
+
+
+def refusal(file=None, **flags):
+    try:
+        check(load(flags, {}, hostname="h", config_file=file and str(file))[0])
+    except ConfigError as error:
+        return str(error)
+    return ""
+
+
+def test_the_check_and_a_start_refuse_the_same_settings():
+    with a_site() as site, socket.create_server(("127.0.0.1", 0)) as other:
+        site.done(*site.server("s1"))
+        file, own = site.folder / "s1/volstore.toml", f"127.0.0.1:{site.ports['s1']}"
+        create_keys(site.folder / "keys")
+        wrong = [
+            ("tls_crl_file", "/nowhere.pem", "/nowhere.pem"),
+            ("backup_key_file", "/nowhere.keys", "/nowhere.keys"),
+            ("encryption_key_file", f"{site.folder}/keys", "the data directory can't be used"),
+            ("cluster_id", "0123456789abcdef", "belongs to cluster"),
+            ("audit_file", "/nowhere/audit", "/nowhere/audit"),
+            ("http_addr", f"127.0.0.1:{other.getsockname()[1]}", "Address already in use"),
+            ("raft_addr", own, "http_addr"),
+        ]
+        files, pid = site.files("s1"), Processes(site.folder / "s1").running("volstore")
+        assert agent("--check", "--config", file)[0] == 0
+        code, said = agent("--check", "--config", file, "--notify-program", "/nowhere")
+        assert (code, "notify_program /nowhere is no file" in said) == (2, True)
+        assert refusal(file, http_names=["new.example"], audit_file=f"{site.folder}/s1/audit") == ""
+        assert "is no directory" in refusal(file, data_dir=f"{file}/data")
+        for setting, value, why in wrong:
+            assert why in refusal(file, **{setting: value})
+        assert (site.files("s1"), Processes(site.folder / "s1").running("volstore")) == (files, pid)
+
+        Processes(site.folder / "s1").stop("volstore")
+        assert refusal(file) == ""
+        for setting, value, why in wrong:
+            code, said = agent("--config", file, f"--{setting.replace('_', '-')}", value)
+            assert (code != 0, why in said) == (True, True), said
+
+        restart(site, "s1", 'notify_program = "/nowhere"\n')
+        assert any("notify_program /nowhere is no file" in problem for problem in site.problems("s1"))
+
+
+ANY_PORTS = {"http_addr": "127.0.0.1:0", "raft_addr": "127.0.0.1:0"}
+
+
+def test_a_check_before_the_first_start_makes_no_directory(tmp_path):
+    assert refusal(data_dir=f"{tmp_path}/new/data", audit_file=f"{tmp_path}/new/data/audit", **ANY_PORTS) == ""
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize("can_renew", [True, False])
+def test_an_expired_certificate_passes_only_if_the_start_would_renew_it(tmp_path, can_renew):
+    then = datetime.now(UTC) - timedelta(days=400)
+    ca = create_authority(tmp_path, now=then)
+    own = create_certificate(tmp_path, Role.SERVER, "h", ca=ca.certificate, ca_key=ca.key, now=then)
+    files = {"ca": ca.certificate, "cert": own.certificate, "key": own.key} | ({"ca_key": ca.key} if can_renew else {})
+    before = own.certificate.read_bytes()
+    why = refusal(data_dir=f"{tmp_path}/data", **ANY_PORTS, **{f"tls_{name}_file": str(files[name]) for name in files})
+    assert (why == "", "expired" in why, own.certificate.read_bytes()) == (can_renew, not can_renew, before)
+
+
+@needs_root
+def test_root_checks_with_the_rights_of_the_servers_user():
+    with a_site() as site:
+        data, keys = site.folder / "data", site.folder / "keys"
+        data.mkdir()
+        create_keys(keys)
+        for path in (site.folder, data):
+            os.chown(path, 65534, 65534)
+        arguments = ("--check", "--data-dir", data, "--backup-key-file", keys)
+        arguments += ("--http-addr", "127.0.0.1:0", "--raft-addr", "127.0.0.1:0")
+        code, said = agent(*arguments)
+        assert (code, str(keys) in said) == (2, True), said
+        os.chown(keys, 65534, 65534)
+        code, said = agent(*arguments)
+        assert code == 0, said
