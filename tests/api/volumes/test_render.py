@@ -119,4 +119,4 @@ def test_only_the_answer_to_a_claim_that_is_held_shows_what_is_needed_to_mount()
         assert asdict(answer.pop("mount_options")) == {"fs_type": "ext4", "mount_flags": ["[REDACTED]"]}
         assert answer.pop("secrets") is None
     others: dict[str, Any] = {key: {} for key in ("read_allocs", "read_claims", "past_claims")}
-    assert shown == released == {**read, **others, "publish_context": UNSET}
+    assert shown == released == {**read, **others, "publish_context": UNSET, "number": UNSET}

@@ -8,7 +8,7 @@
 import { to, volumeAddress } from '../address.js'
 import { get } from '../api.js'
 import { h, s } from '../dom.js'
-import { facts, head, nothing, section } from '../parts/pieces.js'
+import { head, nothing } from '../parts/pieces.js'
 import { draw as redraw } from '../showing.js'
 import { counted, short, used, usersOf } from '../words.js'
 
@@ -21,6 +21,7 @@ const NAMED = 240
 const LANES = 60
 const ROW = 24
 const LABEL = 190
+const NO_NODE = { ID: '', Name: 'Held by name' }
 
 /** The shared volume that somebody points at: a line joins its marks. */
 let pointed = ''
@@ -42,7 +43,7 @@ function draw({ Volumes: volumes, Total: total }) {
   /** @type {Map<string, {name: string, volumes: FoundVolume[]}>} */
   const lanes = new Map()
   for (const volume of volumes) {
-    for (const node of volume.HeldOn ?? []) {
+    for (const node of volume.HeldOn?.length === 0 ? [NO_NODE] : (volume.HeldOn ?? [])) {
       const lane = lanes.get(node.ID) ?? { name: node.Name || short(node.ID), volumes: [] }
       lane.volumes.push(volume)
       lanes.set(node.ID, lane)
@@ -51,15 +52,13 @@ function draw({ Volumes: volumes, Total: total }) {
   const sorted = [...lanes].sort(([, lane], [, other]) => lane.name.localeCompare(other.name, 'en', { numeric: true }))
   const shared = volumes.filter((volume) => (volume.HeldOn?.length ?? 0) > 1).length
   const left = total - volumes.length
-  // A named claim has no node, so a volume with nothing but such claims has no lane.
-  const named = volumes.filter((volume) => volume.HeldOn?.length === 0)
   return [
     head(
       'Who holds what',
       total && !lanes.size
         ? `${counted(total, 'volume')} in use.`
         : total
-          ? `${counted(total - named.length, 'volume')} on ${counted(lanes.size, 'node')}, ${shared} of them shared by several.${left > 0 ? ` Shown are the ${MOST} with the most claims.` : ''}`
+          ? `${counted(total, 'volume')} on ${counted(lanes.size - Number(lanes.has('')), 'node')}, ${shared} of them shared by several.${left > 0 ? ` Shown are the ${MOST} with the most claims.` : ''}`
           : '',
     ),
     sorted.length > 0 &&
@@ -87,14 +86,8 @@ function draw({ Volumes: volumes, Total: total }) {
     sorted.length
       ? h('div', { class: 'card picture' }, picture(sorted.slice(0, LANES), volumes.length <= NAMED))
       : total
-        ? !named.length &&
-          nothing('Your token doesn’t show on which nodes', 'That takes the right to read the volumes’ namespaces.')
+        ? nothing('Your token doesn’t show on which nodes', 'That takes the right to read the volumes’ namespaces.')
         : nothing('Nobody holds anything', 'Volumes that are claimed show here, on the nodes that have them.'),
-    named.length > 0 &&
-      section(
-        'Held by name',
-        facts(named.map((volume) => [volume.ID, h('a', { href: volumeAddress(volume) }, volume.Overview?.Holder)])),
-      ),
     sorted.length > LANES &&
       h(
         'p',
@@ -134,7 +127,11 @@ function picture(lanes, named) {
       'g',
       { key: id },
       s('rect', { class: number % 2 ? 'lane odd' : 'lane', x: 0, y: from, width, height: top - from }),
-      s('a', { href: to(['nodes', id]) }, s('text', { x: 8, y: from + 19 }, fitted(lane.name, (label || width) - 16))),
+      s(
+        'a',
+        id ? { href: to(['nodes', id]) } : {},
+        s('text', { x: 8, y: from + 19 }, fitted(lane.name, (label || width) - 16)),
+      ),
       marks,
     )
   })

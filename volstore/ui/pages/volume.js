@@ -33,7 +33,7 @@ import { INCONSISTENT } from './lifecycle_actions.js'
 import { fence, mountState } from './nodes.js'
 import { isOpen, operationList, pending } from './operations.js'
 import { loadSnapshots, snapshotsCard } from './snapshots.js'
-import { claimActions, LIFECYCLE, MOUNT, takeAway, volumeActions, WRITE } from './volume_actions.js'
+import { claimActions, LIFECYCLE, MOUNT, volumeActions, WRITE } from './volume_actions.js'
 
 /** @typedef {import('../answers.js').AttachedVolumeView} Volume */
 /** @typedef {import('../answers.js').ClaimView} Claim */
@@ -250,7 +250,7 @@ function users(volume, data, at) {
     h(
       'ul',
       { class: 'claims' },
-      claims.map((claim) => (claim.Holder ? namedUser : user)(volume, claim, data)),
+      claims.map((claim) => user(volume, claim, data)),
     ),
     links,
   )
@@ -263,27 +263,6 @@ function users(volume, data, at) {
 const lastWord = (changes, name) =>
   changes.find((change) => (change.PlainSummary ?? change.Summary).includes(name))?.Time
 
-/** A claim that a program holds under its own name. @param {Volume} volume @param {Claim} claim @param {Data} data */
-function namedUser(volume, claim, { denied }) {
-  const since = allocationsOf(volume).find((listed) => listed.ID === claim.AllocationID)?.CreateTime
-  return h(
-    'li',
-    { key: claim.AllocationID },
-    stateOf({
-      tone: 'busy',
-      word: claim.Holder ?? '',
-      why: claim.AllocationID in volume.WriteClaims ? 'writes' : 'reads',
-    }),
-    h(
-      'dl',
-      {},
-      h('div', {}, h('dt', {}, 'Number'), h('dd', {}, String(claim.Number))),
-      since ? h('div', {}, h('dt', {}, 'Since'), h('dd', {}, ago(since))) : undefined,
-    ),
-    takeAway(volume, claim, denied),
-  )
-}
-
 /**
  * One claim. The allocation is shown only for a scheduler's claim, since it means nothing to the owner of a container.
  * @param {Volume} volume @param {Claim} claim @param {Data} data
@@ -293,7 +272,7 @@ function user(volume, claim, data) {
   const dead = deadHosts(data).get(claim.NodeID)
   const allocation = allocationsOf(volume).find((listed) => listed.ID === claim.AllocationID)
   const holder = overview?.Holders.find((held) => held.AllocationID === claim.AllocationID)
-  const words = holder?.Users.length ? holder.Words : ''
+  const words = holder && (holder.Users.length || claim.Holder) ? holder.Words : ''
   // The last report of a node that is down says nothing about the present.
   const isDown =
     problems.some((problem) => problem.Kind === 'node-down' && problem.NodeID === claim.NodeID) ||
@@ -314,7 +293,13 @@ function user(volume, claim, data) {
     h(
       'dl',
       {},
-      h('div', {}, h('dt', {}, 'Node'), h('dd', {}, nodeLink(claim.NodeID, holder?.NodeName ?? allocation?.NodeName))),
+      !claim.Holder &&
+        h(
+          'div',
+          {},
+          h('dt', {}, 'Node'),
+          h('dd', {}, nodeLink(claim.NodeID, holder?.NodeName ?? allocation?.NodeName)),
+        ),
       !words &&
         h(
           'div',

@@ -85,44 +85,26 @@ function deregister(volume, held) {
   })
 }
 
-/** The action on a named claim. @param {Volume} volume @param {Claim} claim @param {Denials} denied */
-export function takeAway(volume, { Holder: holder = '', Number: number }, denied) {
-  return h(
-    'div',
-    { class: 'actions' },
-    action('Take away', denied[MOUNT] ?? '', () =>
-      confirm({
-        title: `Take ${volume.ID} from ${holder}?`,
-        consequence: [
-          ['The claim of ', b(holder), ' ends, and another program may claim the volume at once.'],
-          'This doesn’t stop the holder. Make sure that it has stopped writing, unless your storage turns away a writer with a lower number.',
-        ],
-        does: 'Take it away',
-        typed: volume.ID,
-        act: () =>
-          ask(`volume/csi/${segment(volume.ID)}/claim`, {
-            method: 'PUT',
-            query: { namespace: volume.Namespace },
-            body: { Holder: holder, Number: number, Mode: 'release', Force: true },
-          }),
-      }),
-    ),
-  )
+const FORCE = {
+  name: 'force',
+  label: 'Force it',
+  skips: 'Skips the plugin: the node’s agent unmounts the volume even if its plugin doesn’t answer.',
 }
 
 /**
  * @param {Volume} volume @param {Claim} claim @param {Denials} denied
- * @param {string} holder The container, service or mount behind the claim; empty under a scheduler.
+ * @param {string} holder The container, service, mount or named holder behind the claim; empty under a scheduler.
  */
 export function claimActions(volume, claim, denied, holder) {
   const allocation = allocationsOf(volume).find((listed) => listed.ID === claim.AllocationID)
   const node = allocation?.NodeName || short(claim.NodeID)
   const path = `volume/csi/${segment(volume.ID)}`
   const query = { namespace: volume.Namespace }
+  const named = claim.Holder && { Holder: claim.Holder, Number: claim.Number, Force: true }
   return h(
     'div',
     { class: 'actions' },
-    action('Release', denied[MOUNT] ?? '', () =>
+    action(named ? 'Take away' : 'Release', denied[MOUNT] ?? '', () =>
       confirm({
         title: `Take ${volume.ID} from ${holder || allocation?.JobID || short(claim.AllocationID)}?`,
         consequence: [
@@ -133,20 +115,18 @@ export function claimActions(volume, claim, denied, holder) {
           ],
           'Where volstore’s own node agent runs, it unmounts the volume first. Elsewhere make sure that nothing writes to it any more: two writers destroy a file system.',
         ],
-        options: [
-          {
-            name: 'force',
-            label: 'Force it',
-            skips: 'Skips the plugin: the node’s agent unmounts the volume even if its plugin doesn’t answer.',
-          },
-        ],
-        does: 'Release it',
+        options: named ? [] : [FORCE],
+        does: named ? 'Take it away' : 'Release it',
         typed: volume.ID,
         act: ({ force }) =>
           ask(`${path}/claim`, {
             method: 'PUT',
             query,
-            body: { AllocationID: claim.AllocationID, Mode: 'release', ...(force && { Force: true }) },
+            body: {
+              Mode: 'release',
+              ...(named || { AllocationID: claim.AllocationID }),
+              ...(force && { Force: true }),
+            },
           }),
       }),
     ),
