@@ -7,7 +7,6 @@ import json
 import os
 import re
 import secrets
-import shlex
 import signal
 import time
 from contextlib import contextmanager
@@ -385,7 +384,10 @@ def _game_day(nodes: int, cluster: Path | None, seed: int, folder: Path, *, dry_
     if dry_run:
         for scenario in drills:
             _plan(scenario, target)
-        echo(f"Then the newest backup in {_place(target)} is restored into a throw-away cluster, and compared.")
+        where = f" in {target.backups.place}" if target.backups else ""
+        echo(f"Then the latest backup{where} is restored into a throw-away cluster, and compared with the registry.")
+        if cluster is not None and target.backups is None:
+            echo(f"  impossible: {cluster} has no [backups]; print that file again")
         return 0
     if cluster is not None:
         _must_be_possible(replace(together, name=GAME_DAY), target)
@@ -414,12 +416,6 @@ def _game_day(nodes: int, cluster: Path | None, seed: int, folder: Path, *, dry_
             echo(line)
         echo(f"{GAME_DAY} {'passed' if day.passed else 'FAILED'}; the report is {folder / 'report.html'}")
     return 0 if day.passed else 1
-
-
-def _place(target: Target) -> str:
-    if (backups := target.backups) is None:
-        return "the place under [backups] (a throw-away cluster saves its own backup)"
-    return backups.place + "".join(f", through {shlex.join(words)}" for words in backups.through.values())
 
 
 def _run_on_hosts(scenario: HostScenario, folder: Path, *, dry_run: bool, as_json: bool) -> int:

@@ -86,6 +86,7 @@ async def test_the_backup_is_compared_at_its_own_index_although_the_owner_has_wr
     )
     assert day.passed, failures(day)
     assert (day.restored.volumes, day.own.before, day.restored.address) == (1, 2, f"{tmp_path}/backups/{NAME} on s1")
+    assert "the backups on s0 can't be listed" in report.html(day)
     assert "was restored and matched the real registry" in report.verdict(day)[2]
 
 

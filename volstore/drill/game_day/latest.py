@@ -17,11 +17,13 @@ _FETCH_WITHIN = 600.0
 
 
 class Latest(NamedTuple):
-    """A backup whose checksums are right. `address` says where it is stored, and `file` is a copy on this machine."""
+    """A backup whose checksums are right. `address` says where it is stored, and `file` is a copy on this machine.
+    `unlisted` has a line for each server whose backups couldn't be listed."""
 
     address: str
     file: Path
     meta: BackupMeta
+    unlisted: list[str]
 
 
 async def fetch_latest(backups: Backups | None, cluster_id: str, file: Path) -> Latest:
@@ -33,7 +35,9 @@ async def fetch_latest(backups: Backups | None, cluster_id: str, file: Path) -> 
         raise TargetError(
             "the cluster's file doesn't say where the registry's backups are: add [backups] to it, or print it again"
         )
-    address = await (_from_servers(backups, file) if backups.through else asyncio.to_thread(_from_place, backups, file))
+    address, unlisted = await (
+        _from_servers(backups, file) if backups.through else asyncio.to_thread(_from_place, backups, file)
+    )
     try:
         meta = await asyncio.to_thread(lambda: unpack(file.read_bytes())[0])
     except BadBackup as error:
@@ -48,10 +52,10 @@ async def fetch_latest(backups: Backups | None, cluster_id: str, file: Path) -> 
             f"the latest backup, {address}, is encrypted with the key {meta.key}: name your stored copy of the "
             "servers' backup_key_file as key_file under [backups] in the cluster's file"
         )
-    return Latest(address, file, meta)
+    return Latest(address, file, meta, unlisted)
 
 
-def _from_place(backups: Backups, file: Path) -> str:
+def _from_place(backups: Backups, file: Path) -> tuple[str, list[str]]:
     try:
         place = destination_at(backups.place)
         if not (found := place.kept()):
@@ -59,10 +63,10 @@ def _from_place(backups: Backups, file: Path) -> str:
         file.write_bytes(place.read(found[0].name))
     except DestinationError as error:
         raise TargetError(f"the backups can't be read: {error}") from None
-    return found[0].address
+    return found[0].address, []
 
 
-async def _from_servers(backups: Backups, file: Path) -> str:
+async def _from_servers(backups: Backups, file: Path) -> tuple[str, list[str]]:
     """Take the newest of all servers' backups. A server may have none, because only some servers may save backups."""
     found, errors = [], []
     for server, prefix in backups.through.items():
@@ -74,14 +78,14 @@ async def _from_servers(backups: Backups, file: Path) -> str:
                 (row["Saved"], server, row["Address"]) for row in json.loads(await asyncio.to_thread(file.read_bytes))
             ]
         except TargetError as error:
-            errors.append(f"{server}: {error}")
+            errors.append(f"the backups on {server} can't be listed: {error}")
         except ValueError:
             errors.append(f"{server}: {shlex.join((*prefix, *listing))} printed something that is not JSON")
     if not found:
         raise _no_backup(f"{backups.place} on any server", *errors)
     _, server, address = max(found)
     await run((*backups.through[server], "cat", shlex.quote(address)), _FETCH_WITHIN, into=file)
-    return f"{address} on {server}"
+    return f"{address} on {server}", errors
 
 
 def _no_backup(where: str, *errors: str) -> TargetError:

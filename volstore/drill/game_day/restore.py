@@ -19,6 +19,7 @@ from volstore.drill.targets.target import Target, TargetError, bare_environment,
 _WITHIN = 900.0
 """Each step may take so many seconds, which is enough for a server to replay a week of its log."""
 _SHOWN = 12
+_INCOMPARABLE = "the backup can't be compared with the real registry"
 _PYTHON = (sys.executable, "-P", "-m")
 _SANDBOX = (*_PYTHON, "volstore.drill.game_day.sandbox")
 _RESTORE_CHANGES = {
@@ -50,26 +51,38 @@ async def must_open(backup: Latest, key_file: Path | None) -> None:
     await _differences(backup.file, backup.file, key_file, f"the latest backup, {backup.address}, can't be opened")
 
 
+async def fetch_real(backup: Latest, key_file: Path | None, target: Target) -> None:
+    """Fetch the real registry as it was at the backup's index, unless that has been done. Raises TargetError.
+
+    Call this before the drills too, because their writes may push that index out of a short log.
+    """
+    if not await asyncio.to_thread((real := _real(backup)).exists):
+        await _save_as_of(target, backup.meta.index, real)
+        await _differences(real, real, key_file, _INCOMPARABLE)
+
+
+def _real(backup: Latest) -> Path:
+    return backup.file.with_name(f"real-{backup.meta.index}.snap")
+
+
 async def restore_and_compare(
-    backup: Latest, key_file: Path | None, target: Target, log: Path, *, isolated: bool
+    backup: Latest, key_file: Path | None, log: Path, *, isolated: bool
 ) -> tuple[Restored, list[Check]]:
-    """Raises TargetError if the restore fails, or if nothing is there to compare it with.
+    """Call `fetch_real` first. Raises TargetError if the restore fails.
 
     All copies of the registry stay in the folder of `backup.file`, because they have secrets. `log` gets the messages
     of the throw-away server.
     """
     folder, index = backup.file.parent, backup.meta.index
-    real, after, counted = folder / "real.snap", folder / "restored.snap", folder / "volumes"
-    await _save_as_of(target, index, real)
+    real, after, counted = _real(backup), folder / "restored.snap", folder / "volumes"
     options = [*(["--key-file", str(key_file)] if key_file else []), *([] if isolated else ["--open"])]
     try:
         await run((*_SANDBOX, str(backup.file), str(after), str(log), *options), _WITHIN, into=counted)
     except TargetError as error:
         raise TargetError(f"{backup.address} can't be restored: {_printed(error)}") from None
     restored = Restored(backup.address, backup.meta.time, index, int(await asyncio.to_thread(counted.read_text)))
-    unreadable = "the real registry's state can't be opened"
-    saved = await _differences(real, backup.file, key_file, unreadable)
-    differences = await _differences(real, after, key_file, unreadable)
+    saved = await _differences(real, backup.file, key_file, _INCOMPARABLE)
+    differences = await _differences(real, after, key_file, _INCOMPARABLE)
     unexpected = [row for row in differences if not is_expected(row)]
     expected = ", ".join(sorted({_subject(row) for row in differences if is_expected(row)}))
     network = (
@@ -127,8 +140,8 @@ async def _save_as_of(target: Target, index: int, file: Path) -> None:
     finally:
         await exchange.close()
     raise TargetError(
-        f"no server can rebuild the registry at the backup's index {index}, so the backup can't be compared. It may be "
-        f"older than the servers' log_retention: save a new backup, and find out why there was none "
+        f"the latest backup can't be compared, as no server can rebuild the registry at its index {index}: the backup "
+        "may be older than the servers' log_retention, so save a new one, and find out why there was none "
         f"({'; '.join(errors)})"
     )
 

@@ -16,7 +16,7 @@ from volstore.drill.exchange import Exchange
 from volstore.drill.facts import Listed, list_own, own_since, read_facts
 from volstore.drill.game_day.latest import Latest, fetch_latest
 from volstore.drill.game_day.record import GameDay, Part, Restored
-from volstore.drill.game_day.restore import must_open, restore_and_compare, why_not_isolated
+from volstore.drill.game_day.restore import fetch_real, must_open, restore_and_compare, why_not_isolated
 from volstore.drill.load import LoadFailed
 from volstore.drill.record import Check, Facts, Result
 from volstore.drill.run import finish
@@ -87,7 +87,7 @@ async def play(
                 try:
                     parts.append(await step(part))
                 except (TargetError, LoadFailed) as error:
-                    parts.append(replace(part, checks=[Check("The step was carried out", False, str(error))]))
+                    parts.append(replace(part, checks=[Check("The step could not be carried out", False, str(error))]))
         own = None if day.owned is None else await own_since(day.owned, day.exchange, target)
         parts.append(replace(_AFTER, checks=[own.check]) if own else replace(_AFTER, left_out="an earlier step failed"))
     finally:
@@ -129,7 +129,12 @@ class _Day:
             Check(
                 "All servers answer", True, f"{len(self.facts.servers)} servers of the cluster {self.facts.cluster_id}"
             ),
-            Check("The latest backup is whole, and opens", True, f"{backup.address}, saved at {backup.meta.time}"),
+            Check(
+                "The latest backup is whole, and opens",
+                True,
+                f"{backup.address}, saved at {backup.meta.time}",
+                backup.unlisted,
+            ),
         ]
         return replace(part, checks=checks)
 
@@ -143,7 +148,7 @@ class _Day:
 
     async def restore(self, part: Part) -> Part:
         backup, log = await self._latest(), self._folder / "restored.log"
-        self.restored, checks = await restore_and_compare(backup, self._key, self._target, log, isolated=self._isolated)
+        self.restored, checks = await restore_and_compare(backup, self._key, log, isolated=self._isolated)
         return replace(part, checks=checks)
 
     async def end(self) -> None:
@@ -162,6 +167,7 @@ class _Day:
         assert self.facts is not None
         backup = await fetch_latest(self._backups, self.facts.cluster_id, self._place.folder / "latest.snap")
         await must_open(backup, self._key)
+        await fetch_real(backup, self._key, self._target)
         return backup
 
     async def _furnish(self) -> Backups:
