@@ -29,6 +29,7 @@ from tests.bench import (
     large,
     measuring,
     mounts,
+    outage,
     peers,
     replicas,
     report,
@@ -51,6 +52,7 @@ class Part(NamedTuple):
 PARTS = {
     "nomad": Part(peers.against_nomad, "Nomad", offline=True),
     "leaders": Part(peers.lost_leaders, "Nomad", offline=True),
+    "outage": Part(outage.rows, offline=True),
     "etcd": Part(peers.against_etcd, "etcd"),
     "requests": Part(peers.other_requests, in_manual=False),
     "mounts": Part(mounts.rows, "against", in_manual=False),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -15,8 +15,8 @@ from tests.process.agents import free_ports, until
 
 
 @contextmanager
-def etcd(program: str, folder: Path, *, plain: bool) -> Iterator[list[str]]:
-    """The members' client URLs. With `plain`, clients need no TLS."""
+def etcd(program: str, folder: Path, *, plain: bool) -> Iterator[dict[str, int]]:
+    """The members' client URLs, with their process IDs. With `plain`, clients need no TLS."""
     ports = free_ports(6)
     peers = [f"https://127.0.0.1:{port}" for port in ports[:3]]
     clients = [f"{'http' if plain else 'https'}://127.0.0.1:{port}" for port in ports[3:]]
@@ -36,14 +36,14 @@ def etcd(program: str, folder: Path, *, plain: bool) -> Iterator[list[str]]:
                 command += ["--cert-file", str(own.certificate), "--key-file", str(own.key)]
             with (folder / f"e{n}.log").open("wb") as log:
                 running.append(subprocess.Popen(command, stdout=log, stderr=log, env=environment))
-        yield clients
+        yield {url: process.pid for url, process in zip(clients, running, strict=True)}
     finally:
         for process in running:
             process.kill()
             process.wait()
 
 
-async def etcd_leader(session: aiohttp.ClientSession, clients: list[str]) -> str:
+async def etcd_leader(session: aiohttp.ClientSession, clients: Iterable[str]) -> str:
     """The client URL of the member that leads, once one does."""
 
     async def found() -> str | None:

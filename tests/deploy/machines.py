@@ -133,6 +133,17 @@ class Machines:
         finally:
             self._ip(self._hub, f"link set {port} master hub")
 
+    @contextmanager
+    def cut_off(self, address: str) -> Iterator[None]:
+        """The machine reaches this machine, but none of the others."""
+        process = int((self.folder / address / "pid").read_text())
+        routes = [f"blackhole {other}" for other in self._addresses if other != address]
+        self._ip(process, *(f"route add {route}" for route in routes))
+        try:
+            yield
+        finally:
+            self._ip(process, *(f"route delete {route}" for route in routes))
+
     def _add(self, number: int, address: str) -> None:
         own = self.folder / address
         own.mkdir()

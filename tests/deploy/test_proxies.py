@@ -1,5 +1,6 @@
 """HAProxy and Caddy, with the files of deploy/proxy, let no client wait for a silent server, and break no request
-without need. All proxies stand before one cluster, so each fault tries them all."""
+without need. All proxies stand before one cluster, so each fault tries them all. volstore's own client
+leaves a silent server too, with or without a proxy."""
 
 from __future__ import annotations
 
@@ -8,17 +9,20 @@ import itertools
 import json
 import re
 import shutil
+import socket
 import ssl
 import subprocess
 import time
 from collections import Counter, defaultdict
-from contextlib import ExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, suppress
 
 import aiohttp
 import pytest
 
+from tests.deploy.application import Application
 from tests.deploy.machines import ROOT, Machines, NoMachines
 from tests.process.agents import PLUGIN, until, volume
+from volstore.client import Connection
 from volstore.drill.targets.namespaces import missing
 
 LONGEST_WAIT = 10.0
@@ -255,6 +259,44 @@ def test_a_planned_transfer_of_leadership_breaks_no_request(site):
         return clients.failures
 
     assert site.run(main()) == []
+
+
+@pytest.mark.parametrize("silence", [Machines.paused, Machines.unplugged, Machines.cut_off], ids=lambda f: f.__name__)
+def test_our_client_leaves_a_silent_leader_repeats_no_write_and_misses_no_event(site, silence, monkeypatch):
+    shared_name, look_up = "server.global.volstore", socket.getaddrinfo
+
+    async def main():
+        async with connected(site) as clients, AsyncExitStack() as stack:
+            leader = await clients.leader()
+            hosts = sorted(SERVERS.values(), key=lambda host: host != SERVERS[leader])
+
+            def all_servers(host, *rest, **named):
+                meant = hosts if host == shared_name else [host]
+                return [found for one in meant for found in look_up(one, *rest, **named)]
+
+            monkeypatch.setattr(socket, "getaddrinfo", all_servers)
+            # Without the right to list the members, a client has only the addresses that it is given.
+            rules = 'namespace "default" { policy = "write" }\nplugin { policy = "read" }'
+            await clients.ask("PUT", f"{_url(leader)}/acl/policy/app", {"Name": "app", "Rules": rules})
+            made = await clients.ask("PUT", f"{_url(leader)}/acl/token", {"Type": "client", "Policies": ["app"]})
+            addresses = {"list": ",".join(hosts), "name": shared_name, "proxy": f"{_OWN}:{PORTS['haproxy']}"}
+            applications = [
+                Application(
+                    f"{silence.__name__}-{way}-{blocks}",
+                    Connection(address, made["SecretID"], cacert=str(site.folder / "cluster/tls/ca.pem")),
+                    blocks=blocks,
+                )
+                for way, address in addresses.items()
+                for blocks in (False, True)
+            ]
+            for application in applications:
+                await stack.enter_async_context(application.running())
+            await asyncio.gather(*(one.goes_on() for one in applications))
+            with silence(site, SERVERS[leader]):
+                await asyncio.gather(*(one.goes_on() for one in applications))
+            await asyncio.gather(*(one.goes_on() for one in applications))
+
+    site.run(main())
 
 
 def test_caddy_shortens_long_blocking_queries_and_lets_a_slow_request_be_quiet(site):

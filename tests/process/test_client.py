@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import signal
+import sys
+from asyncio.subprocess import PIPE
 from pathlib import Path
 
 import aiohttp
@@ -51,3 +54,31 @@ async def test_a_killed_member_costs_no_write_does_none_twice_and_ends_no_watch(
                     await client.register(volume("last"))
                 assert coming.result() is not None
                 assert [one.id for one in await client.find(Volume)] == ["last"]
+
+
+async def test_without_a_majority_commands_say_so_and_stale_reads_work(tmp_path: Path) -> None:
+    async def command(*words: str) -> tuple[int | None, str, str]:
+        process = await asyncio.create_subprocess_exec(
+            sys.executable, "-m", "volstore", *words, f"--address={address}", stdout=PIPE, stderr=PIPE
+        )
+        out, complaints = await process.communicate()
+        return process.returncode, out.decode(), complaints.decode()
+
+    async with aiohttp.ClientSession() as session:
+        with agents(tmp_path, 3) as nodes:
+            for node in nodes:
+                node.start()
+            await add_plugin(session, (await formed(session, nodes)).url)
+            address = ",".join(node.url for node in nodes)
+            async with Client(Connection(nodes[1].url)) as client:
+                await client.register(volume("kept"))
+            nodes[0].send(signal.SIGSTOP)
+            nodes[2].kill()
+            refused = await command("volume", "status")
+            assert (refused[0], "No cluster leader" in refused[2]) == (1, True), refused
+            for words in (("volume", "status"), ("volume", "status", "kept"), ("volume", "export")):
+                code, out, complaints = await command(*words, "--stale")
+                assert (code, "kept" in out) == (0, True), complaints
+                assert complaints.count("has no leader, so its answers may be out of date") == 1
+            async with Client(Connection(address)) as client:
+                assert [one.id for one in await client.find(Volume, stale=True)] == ["kept"]

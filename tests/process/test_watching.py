@@ -16,7 +16,8 @@ import aiohttp
 import pytest
 
 from tests.process.agents import Agent, add_plugin, agents, formed, until, volume
-from volstore.cli_common.watching import _Watch
+from volstore.cli_common.output import echo
+from volstore.cli_common.watching import _NotingClient, _Watch
 from volstore.client import Connection, SyncClient, members_of
 
 WATCH = [sys.executable, "-m", "volstore", "volume", "status", "-watch"]
@@ -86,7 +87,7 @@ async def test_a_terminal_shows_what_changes_in_its_place_also_after_its_node_re
                 node.kill()
                 await until(lambda: f"# lost {node.url}; ".encode() in terminal.written, what="the loss")
                 node.start()
-                await until(lambda: f"# found {node.url} again".encode() in terminal.written, what="the node again")
+                await until(lambda: b"# found a server again" in terminal.written, what="the node again")
                 await register(session, node, "second")
                 await until(lambda: b"second" in terminal.written, what="a change after the restart")
                 watching.send_signal(signal.SIGINT)
@@ -97,7 +98,8 @@ async def test_a_terminal_shows_what_changes_in_its_place_also_after_its_node_re
     assert shown.endswith("\x1b[?25h")  # and is visible again
 
 
-async def test_a_pipe_gets_each_state_once_also_from_another_member(tmp_path: Path) -> None:
+@pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP])
+async def test_a_pipe_gets_each_state_once_also_from_another_member(tmp_path: Path, fault: signal.Signals) -> None:
     async with aiohttp.ClientSession() as session:
         with agents(tmp_path, 3) as nodes:
             for node in nodes:
@@ -109,16 +111,12 @@ async def test_a_pipe_gets_each_state_once_also_from_another_member(tmp_path: Pa
             out, complaints = tmp_path / "out", tmp_path / "complaints"
             with watching_into(out, complaints, nodes[0].url) as watching:
                 await until(lambda: out.read_text() == "1\n", what="the first state")
-                nodes[0].kill()
-                await until(lambda: "# found" in complaints.read_text(), what="another member")
+                nodes[0].send(fault)
                 await formed(session, nodes[1:])
                 await register(session, nodes[1], "second")
                 await until(lambda: out.read_text() == "1\n2\n", what="a change, from the other member")
                 watching.send_signal(signal.SIGINT)
                 assert watching.wait() == 130
-            told = complaints.read_text().splitlines()  # twice, if the other member lost its leader meanwhile
-            assert told[0] == f"# lost {nodes[0].url}; looking for a server that answers"
-            assert told[-1].removeprefix("# found ").removesuffix(" again") in {nodes[1].url, nodes[2].url}
 
 
 async def test_the_other_members_are_known_once_the_first_state_shows(tmp_path: Path) -> None:
@@ -129,12 +127,12 @@ async def test_the_other_members_are_known_once_the_first_state_shows(tmp_path: 
 
     class Killing:
         def draw(self, text: str, complaints: str) -> None:
+            if text != f"{nodes[0].name}\n":
+                raise Found
             nodes[0].kill()
 
         def say(self, text: str) -> None:
-            if text.startswith("found"):
-                raise Found
-            assert len(watching._others) == 2
+            pass
 
     with agents(tmp_path, 3) as nodes:
         for node in nodes:
@@ -143,6 +141,9 @@ async def test_the_other_members_are_known_once_the_first_state_shows(tmp_path: 
         async with aiohttp.ClientSession() as session:
             await formed(session, nodes)
         await until(lambda: len(members_of(client)) == 3, what="the addresses of all members")
-        watching = _Watch(lambda asked: asked.get("/v1/nodes"), Killing())
+
+        def show(asked: SyncClient) -> None:
+            echo(asked.get("/v1/operator/node")["name"])
+
         with pytest.raises(Found):
-            watching.follow(client.connection)
+            _Watch(show, Killing(), _NotingClient(client.connection, stale=False)).follow()

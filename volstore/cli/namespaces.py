@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from volstore.cli_common.arguments import Group, connected, output_options, reading
+from volstore.cli_common.arguments import Group, connected, output_options, reading, stale_option
 from volstore.cli_common.output import Form, describe, echo, failing, print_json, read_form
 from volstore.cli_common.verbs import add_delete, add_list
 from volstore.client import SyncClient, segment
@@ -44,6 +44,7 @@ def status(client: SyncClient, name: str, form: Form) -> None:
 @namespace.command(examples=["volstore namespace inspect prod"])
 @_NAME
 @click.option("-t", "template", metavar="TEMPLATE", help="Print by a Go template.")
+@stale_option
 @connected
 def inspect(client: SyncClient, name: str, template: str | None) -> None:
     """Print a namespace as JSON."""

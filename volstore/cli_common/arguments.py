@@ -403,7 +403,8 @@ def connected(function: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(function)
     def command(*args: Any, **kwargs: Any) -> Any:
         # Without patience, a person at a terminal sees at once that no server runs.
-        client = SyncClient(_connection(kwargs, complain), warn=show_warnings, patience=0)
+        stale = click.get_current_context().meta.get(_STALE, False)
+        client = SyncClient(_connection(kwargs, complain), warn=show_warnings, patience=0, stale=stale)
         for name in (*_FIELDS, "context", "no_color"):
             del kwargs[name]
         return function(*args, client=client, **kwargs)
@@ -430,15 +431,15 @@ def _connection(given: Mapping[str, Any], warn: Callable[[str], None] = lambda t
 
 
 def reading(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Decorate a command that only shows something. It gets all that `connected` gives, and also --watch, and a pager
-    for long output on a terminal."""
+    """Decorate a command that only shows something. It gets all that `connected` gives, and also --stale, --watch, and
+    a pager for long output on a terminal."""
 
     @functools.wraps(function)
     def command(*args: Any, client: SyncClient, watch: bool, **kwargs: Any) -> Any:
         if watch:
             from volstore.cli_common import watching
 
-            return watching.watch(lambda client: function(*args, client=client, **kwargs), client.connection)
+            return watching.watch(lambda client: function(*args, client=client, **kwargs), client)
         if sys.stdout.isatty():
             from volstore.cli_common.output import paged
 
@@ -446,7 +447,7 @@ def reading(function: Callable[..., Any]) -> Callable[..., Any]:
                 return function(*args, client=client, **kwargs)
         return function(*args, client=client, **kwargs)
 
-    return connected(_watch(command))
+    return connected(stale_option(_watch(command)))
 
 
 def polled(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -464,6 +465,15 @@ def polled(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 _watch = click.option("--watch", is_flag=True, help="Show it again whenever it changes.")
+_STALE = "volstore.stale"
+stale_option = click.option(
+    "--stale",
+    is_flag=True,
+    expose_value=False,
+    callback=lambda ctx, parameter, value: ctx.meta.update({_STALE: value}),
+    help="Read one server's own state, which needs no majority, but may be out of date.",
+)
+"""With this option, the client of a `connected` command makes stale reads."""
 
 
 _FIELDS = tuple(_field(name) for name, _, _ in _CONNECTION_OPTIONS)

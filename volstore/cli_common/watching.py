@@ -1,7 +1,8 @@
 """`--watch`: repeats a command's output after each change, until it is interrupted.
 
 The command runs as usual, with a client that records its reads. Then a blocking query for each of these reads waits for
-a change. Answers without an index, such as the list of servers, are read every two seconds.
+a change. Answers without an index, such as the list of servers, are read every two seconds. The client itself
+leaves a server that fails, so the user hears of a loss only if no server answers.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import os
 import sys
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext, redirect_stderr, redirect_stdout, suppress
 from dataclasses import dataclass, field
 from itertools import count
@@ -20,7 +21,7 @@ from typing import Any, NoReturn, Protocol
 import click
 
 from volstore.cli_common.output import Captured, complain, echo
-from volstore.client import ClientError, Connection, Headers, HttpError, SyncClient, Unreachable, members_of
+from volstore.client import ClientError, Connection, Headers, HttpError, SyncClient, Unreachable
 from volstore.client.members import pause_after
 
 Show = Callable[[SyncClient], object]
@@ -29,7 +30,7 @@ Show = Callable[[SyncClient], object]
 _WAIT = "15s"
 """Each blocking query waits for so long."""
 _SILENCE = 30.0
-"""A server counts as lost after so many seconds without an answer. That must be longer than a blocking query takes."""
+"""The time limit of a request, in seconds. It must be longer than a blocking query takes."""
 _POLL = 2.0
 """An answer without an index is read again after so many seconds."""
 _PACE = 0.2
@@ -53,11 +54,11 @@ class Surface(Protocol):
     def say(self, text: str) -> None: ...
 
 
-def watch(show: Show, connection: Connection) -> None:
+def watch(show: Show, like: SyncClient) -> None:
     """Show the output of `show`, and show it again after each change, until the user interrupts. Raises the first run's
     error if that run printed nothing, and later only the refusal of an invalid token."""
     with _surface() as surface:
-        _Watch(show, surface).follow(connection)
+        _Watch(show, surface, _NotingClient(like.connection, like.stale)).follow()
 
 
 def poll(show: Callable[[], object]) -> NoReturn:
@@ -94,8 +95,13 @@ def _captured(show: Callable[[], object]) -> State:
 class _NotingClient(SyncClient):
     """A client that records reads and errors."""
 
-    def __init__(self, connection: Connection) -> None:
-        super().__init__(connection, _SILENCE, patience=0)
+    def __init__(self, connection: Connection, stale: bool) -> None:
+        super().__init__(connection, _SILENCE, patience=0, stale=stale)
+        # The members are learnt first, so that the watch can survive its server as soon as anything is shown.
+        self._client._members.learn_members()
+        self.forget()
+
+    def forget(self) -> None:
         self.reads: dict[_Read, _Answer] = {}
         self.polls = False
         """True if the command has read an answer without an index, which no blocking query can wait for."""
@@ -131,63 +137,53 @@ _Answer = tuple[Any, str]
 
 
 class _Lost(Exception):
-    """The watched server doesn't answer, or answers with an error that another member may not have."""
+    """No server answers, or all answer that they can't serve now."""
 
 
 class _Watch:
-    def __init__(self, show: Show, surface: Surface) -> None:
+    def __init__(self, show: Show, surface: Surface, client: _NotingClient) -> None:
         self._show = show
         self._surface = surface
+        self._client = client
         self._drawn: State | None = None
-        self._others: list[Connection] = []
-        """These are the other members, which the watch tries if its server is lost."""
 
-    def follow(self, connection: Connection) -> None:
-        client, state = self._run(connection)
+    def follow(self) -> None:
+        state, address = self._run(), self._client.connection.address
         if state.error is not None and not state.text:
             raise state.error
         while True:
             try:
-                self._stay(client, state)
+                self._stay(state)
             except _Lost as lost:
-                self._surface.say(f"lost {client.connection.address}{lost}; looking for a server that answers")
-            before = client.connection
-            client, state = self._find([*self._others, before])
-            self._surface.say(f"found {client.connection.address}{' again' if client.connection == before else ''}")
+                self._surface.say(f"lost {address}{lost}; looking for a server that answers")
+            state = self._find()
+            self._surface.say("found a server again")
 
-    def _stay(self, client: _NotingClient, state: State) -> None:
-        """Draw `state` and all its changes, as long as this server answers. Raises _Lost when it doesn't."""
-        changes = _Changes()
-        # The members are learnt first, so that the watch can survive its server as soon as anything is shown.
-        self._learn_members(client)
+    def _stay(self, state: State) -> None:
+        """Draw `state` and all its changes, as long as a server answers. Raises _Lost when none does."""
+        changes, client = _Changes(), self._client
         self._draw(state)
         while True:
             until = time.monotonic() + _POLL if client.polls or not client.reads else None
             while not changes.wait(client, until):
-                self._learn_members(client)
+                pass
             began = time.monotonic()
-            client, state = self._look(client.connection)
-            self._draw(state)
+            self._draw(self._look())
             # Pause for as long as the command took, so that a slow server is kept busy for at most half of the time.
             time.sleep(max(_PACE, time.monotonic() - began))
-            self._learn_members(client)
 
-    def _learn_members(self, client: SyncClient) -> None:
-        self._others = _other_members(client) or self._others
-
-    def _find(self, members: Sequence[Connection]) -> tuple[_NotingClient, State]:
-        """Try one member after the other until one answers, and return its client and the command's output."""
+    def _find(self) -> State:
+        """Run the command until a server answers, and return its output."""
         for attempt in count():
-            for connection in members:
-                with suppress(_Lost):
-                    return self._look(connection)
+            with suppress(_Lost):
+                return self._look()
             time.sleep(pause_after(attempt + 1))
         raise AssertionError("counting has no end")
 
-    def _look(self, connection: Connection) -> tuple[_NotingClient, State]:
-        """Run the command against this server. Raises _Lost, and the refusal of an invalid token."""
-        client, state = self._run(connection)
-        error = client.error
+    def _look(self) -> State:
+        """Run the command. Raises _Lost, and the refusal of an invalid token."""
+        state = self._run()
+        error = self._client.error
         if isinstance(error, Unreachable):
             raise _Lost
         if isinstance(error, HttpError) and state.error is not None and not state.text:
@@ -195,27 +191,16 @@ class _Watch:
                 raise state.error
             if error.status >= 500 or error.status == 429:
                 raise _Lost(f" ({error.text})")
-        return client, state
+        return state
 
-    def _run(self, connection: Connection) -> tuple[_NotingClient, State]:
-        client = _NotingClient(connection)
-        return client, _captured(lambda: self._show(client))
+    def _run(self) -> State:
+        self._client.forget()
+        return _captured(lambda: self._show(self._client))
 
     def _draw(self, state: State) -> None:
         if state != self._drawn:
             self._surface.draw(state.text, state.complaints)
             self._drawn = state
-
-
-def _other_members(client: SyncClient) -> list[Connection]:
-    """List the other members, as far as the server knows them and the caller may see them."""
-    try:
-        found = [
-            member.connection for member in members_of(SyncClient(client.connection, _SILENCE, patience=0)).values()
-        ]
-    except ClientError:  # If the server is lost, the other requests will notice.
-        return []
-    return [connection for connection in found if connection.address != client.connection.address]
 
 
 class _Changes:
@@ -230,7 +215,7 @@ class _Changes:
         have changed. Raises _Lost."""
         for read in client.reads.keys() - self._asked:
             self._asked.add(read)
-            Thread(target=self._ask, args=(client.connection, read, client.reads[read]), daemon=True).start()
+            Thread(target=self._ask, args=(client, read, client.reads[read]), daemon=True).start()
         try:
             read, answer = self._answered.get(timeout=None if until is None else max(0.0, until - time.monotonic()))
         except Empty:
@@ -246,11 +231,11 @@ class _Changes:
         client.reads[read] = answer
         return changed
 
-    def _ask(self, connection: Connection, read: _Read, known: _Answer) -> None:
+    def _ask(self, client: _NotingClient, read: _Read, known: _Answer) -> None:
         (path, parameters), (value, index) = read, known
-        client, began = SyncClient(connection, _SILENCE, patience=0), time.monotonic()
+        began, waiting = time.monotonic(), {**dict(parameters), "index": index, "wait": _WAIT}
         try:
-            found, headers = client.ask("GET", path, {**dict(parameters), "index": index, "wait": _WAIT})
+            found, headers = SyncClient.ask(client, "GET", path, waiting)  # This is no read of the command.
         except ClientError as error:
             if isinstance(error, HttpError) and (error.status == 400 or error.status >= 429):
                 # The route takes no index, or the server is overloaded or has no leader. So the watch polls slowly.

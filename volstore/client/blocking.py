@@ -48,6 +48,7 @@ class SyncClient:
     ) -> None:
         """The arguments are as for `Client`."""
         self.connection = from_environment() if connection is None else connection
+        self.stale = stale
         self._timeout, self._warn = timeout, warn
         self._transport = OverHttpClient(self.connection)
         self._client = Client(self.connection, timeout, patience, transport=self._transport, warn=warn, stale=stale)

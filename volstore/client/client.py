@@ -91,6 +91,7 @@ class Client:
         """
         self.connection = from_environment() if connection is None else connection
         self._timeout, self._warn, self._stale = timeout, warn, stale
+        self._was_leaderless = False
         if transport is None:
             # The import is here because the command line doesn't need aiohttp.
             from volstore.client.over_aiohttp import OverAiohttp
@@ -583,8 +584,10 @@ class Client:
             and b'"Warnings":' not in answer.body
         ):
             self._warn(ignored)
-        if self._warn is not None and self._stale and answer.headers.get("X-Nomad-KnownLeader", "") == "false":
-            self._warn(f"{answer.server} has no leader, so its answer may be out of date")
+        is_leaderless = answer.headers.get("X-Nomad-KnownLeader", "") == "false"
+        if self._warn is not None and self._stale and is_leaderless and not self._was_leaderless:
+            self._warn(f"{answer.server} has no leader, so its answers may be out of date")
+        self._was_leaderless = is_leaderless
         return answer
 
     def get(self, path: str, **parameters: str) -> Any:

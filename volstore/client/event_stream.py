@@ -64,9 +64,11 @@ class Follower:
             answer = await self._open_again()
 
     async def _read(self, answer: Answer) -> AsyncGenerator[dict[str, Any]]:
-        """Yield the lines of one answer. Raises Unreachable when its member is lost."""
+        """Yield the lines of one answer. Raises Unreachable when its member is lost, and returns if the member has
+        lost events that another member may have."""
         assert answer.rest is not None
-        unfinished = bytearray()
+        # An answer that begins with a gap was opened after all members had been asked.
+        unfinished, known_gap = bytearray(), self._next if _first(answer) > self._next else None
         try:
             while True:
                 unfinished += (piece := await self._members.read(answer, answer.rest))
@@ -77,7 +79,10 @@ class Follower:
                     line = answer._replace(body=bytes(text)).json or {}
                     if not isinstance(line, dict):
                         raise BadAnswer(f"{answer.server} sent something that is no event; is it volstore?")
-                    if line.get("Index", -1) >= self._next or "UnknownIndex" in line.get("Missed", ()):
+                    is_unknown = "UnknownIndex" in line.get("Missed", ())
+                    if "Missed" in line and not is_unknown and self._next != known_gap:
+                        return
+                    if line.get("Index", -1) >= self._next or is_unknown:
                         self._next = line["Index"] + 1
                         yield line
                 # The stream needs no list of members now, and the next try will come with the next line.

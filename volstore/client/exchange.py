@@ -53,6 +53,10 @@ class Request(NamedTuple):
         return self.method == "GET" and not self.is_endless and _BLOCKING.search(self.target) is not None
 
     @property
+    def is_stale(self) -> bool:
+        return "stale=true" in self.target.partition("?")[2].split("&")
+
+    @property
     def is_slow(self) -> bool:
         """Whether a healthy server is expected to take long."""
         return self.is_held or _WAITING.search(self.target) is not None

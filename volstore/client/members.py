@@ -86,17 +86,12 @@ class Members:
         """Send the request, and return the answer. An answer that means "not now" is returned only if no member gave
         another. Raises Unreachable or BadAddress if no member answers.
 
-        `key` is the Idempotency-Key of a write. By default a new key is made, unless the write is tried only once.
+        `key` is the Idempotency-Key of a write. By default a new key is made.
         """
-        if (answer := await self.learn_if_due(request.seconds)) and is_busy(answer):
+        if (answer := await self.learn_if_due(request.seconds, stale=request.is_stale)) and is_busy(answer):
             return answer  # The patience was used up in asking for the members.
         takes_key = request.method != "GET" and not NEVER_REPEATED.match(request.target)
-        if (
-            takes_key
-            and self._of_volstore is not False
-            and self._may_send_keys
-            and (key or self._learns or len(self._places) > 1)
-        ):
+        if takes_key and self._of_volstore is not False and self._may_send_keys:
             keyed = request._replace(headers={"Idempotency-Key": key or new_key(), **request.headers})
             answer = await self.repeat(keyed, harmless=None)
             if answer.reason != KEY_NEEDS_TOKEN:
@@ -209,15 +204,20 @@ class Members:
         if not self._learns:
             self._learns = self._stale = True
 
-    async def learn_if_due(self, seconds: float) -> Answer | None:
+    async def learn_if_due(self, seconds: float, *, stale: bool = False) -> Answer | None:
         """Read the list of members if that is due, and return the answer. All tasks share one such request. Raises
-        Unreachable and BadAddress."""
+        Unreachable and BadAddress.
+
+        With `stale`, a server that lacks a leader doesn't wait for one to check the token.
+        """
         transport, learning = self._transport, self._learning
         if learning is None or learning.done():
             is_due = self._learned_at is not None and transport.now() - self._learned_at >= LEARN_AGAIN
             if not (self._stale or is_due):
                 return None
-            learning = self._learning = transport.start(self._learn(seconds))
+            learning = self._learning = transport.start(
+                self._learn(f"{MEMBERS}?stale=true" if stale else MEMBERS, seconds)
+            )
         elif not self._stale:
             return None  # The known members serve meanwhile.
         await transport.wait([learning], None)
@@ -230,14 +230,14 @@ class Members:
             raise result
         return result
 
-    async def _learn(self, seconds: float) -> Result:
+    async def _learn(self, target: str, seconds: float) -> Result:
         """Ask for the other members, which works if the token has the right. With Nomad nothing is learned, because its
         members don't give the addresses of their API."""
         headers = {"X-Nomad-Token": self._connection.token} if self._connection.token else {}
         if self._learned_at is not None:
             self._learned_at = self._transport.now()
         try:
-            answer = await self.repeat(Request("GET", MEMBERS, headers, seconds=min(seconds, ANSWERING)), harmless=True)
+            answer = await self.repeat(Request("GET", target, headers, seconds=min(seconds, ANSWERING)), harmless=True)
             self._stale = is_busy(answer)
             if answer.status == 200 and self.of_volstore:
                 self._learned_at = self._transport.now()

@@ -263,8 +263,9 @@ async def _commit_repeatable[C: Command](
             raise http.Refused(registry.state, command, *refusal)
         if lacks_whole_id(registry.state, command):
             raise http.Refused(registry.state, command, refusal.status, refusal.text + _WHOLE_ID, NO_CLAIM)
-        if call.idempotency is None:  # With a key, the command is committed, and its own refusal comes below.
-            call.remarks.append(refusal.text)
+        if call.idempotency is not None:  # The log must remember the refusal, which is then forgiven below.
+            raise http.Refused(registry.state, command, *refusal)
+        call.remarks.append(refusal.text)
         return http.Unchanged(contact)
 
     try:

@@ -28,7 +28,14 @@ from volstore.cli.volumes.definitions import (
     read_definitions,
 )
 from volstore.cli.volumes.readings import Readings
-from volstore.cli_common.arguments import LARGEST_FILE_BYTES, SingleDash, complete_volume, connected, read_file
+from volstore.cli_common.arguments import (
+    LARGEST_FILE_BYTES,
+    SingleDash,
+    complete_volume,
+    connected,
+    read_file,
+    stale_option,
+)
 from volstore.cli_common.output import FORMS, Failed, complain, echo, failing, write_private
 from volstore.cli_common.paging import listed
 from volstore.cli_common.questions import confirm, yes_option
@@ -264,6 +271,7 @@ _SHOWN = 10
 @click.option(
     "--backup-key-file", metavar="FILE", type=click.Path(path_type=Path), help="Opens encrypted registry backups."
 )
+@stale_option
 @connected
 def export(
     client: SyncClient,
