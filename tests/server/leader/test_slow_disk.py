@@ -76,7 +76,7 @@ QUICK = {"a": 0.002, "b": 0.002}
 
 
 def test_a_few_slow_syncs_move_no_leadership():
-    assert handovers(lambda entry: 0.5 if entry % 5 else 0.002, QUICK, seconds=30) == []
+    assert handovers(lambda entry: 0.5 if entry % 3 else 0.002, QUICK, seconds=30) == []
 
 
 def test_a_follower_hands_nothing_over():

@@ -15,13 +15,15 @@ import structlog
 from msgspec import Struct
 
 from cluster.api import Role, Status
-from volstore.api.operator.health import SLOW_SYNC, SLOW_SYNCS
+from volstore.api.operator.health import SLOW_SYNC
 from volstore.common.quorum import majority
 from volstore.core.store.errors import ApiError
 from volstore.http.server.registry import LeadershipMoved
 
 TIMES_QUICKER = 3
 """Another server counts as quick if it confirms an entry so many times sooner than the leader's sync takes."""
+_LEAST_SYNCS, _LEAST_SECONDS = 3, 2.0
+"""The disk must be slow for so many measured syncs in a row, and for so long, so that a hiccup moves nothing."""
 AGAIN_AFTER = 600.0
 """A server hands over at most once in so many seconds, because disks may be slow by turns."""
 _LOOK_EVERY, _MEASURE_EVERY = 0.25, 0.01
@@ -58,16 +60,18 @@ async def leave_when_slow(status: Callable[[], Status], transfer: Callable[[str,
 
 
 async def _successor(status: Callable[[], Status]) -> str | None:
-    """Return a server that was quick during SLOW_SYNCS slow syncs in a row, if a majority of the voters was. With fewer
-    quick disks, every write would wait for a slow disk under any leader."""
+    """Return a server that was quick all the while that this disk was slow, if a majority of the voters was. With
+    fewer quick disks, every write would wait for a slow disk under any leader."""
     voters = [seen.member.name for seen in status().members if seen.member.voter]
     slowest, syncs = dict.fromkeys(voters, 0.0), 0
+    clock = asyncio.get_running_loop().time
+    began = clock()
     async with aclosing(_slow_syncs(status)) as measured:
         async for quick in measured:
             slowest = {name: max(seconds, quick[name]) for name, seconds in slowest.items() if name in quick}
             if len(slowest) < majority(len(voters)):
                 break
-            if (syncs := syncs + 1) == SLOW_SYNCS:
+            if (syncs := syncs + 1) >= _LEAST_SYNCS and clock() - began >= _LEAST_SECONDS:
                 return min(slowest, key=slowest.__getitem__)
     return None
 
