@@ -11,8 +11,6 @@ from volstore.drill.scenario import Scenario
 from volstore.drill.targets.target import TargetError, TargetServer
 
 _SETTING = "election_timeout_max"
-_LEADS = ("leader", "each")
-"""These targets strike the leader."""
 
 
 INSTALLED = multiplied_times(SETUP_RAFT_MULTIPLIER)[_SETTING]
@@ -52,7 +50,7 @@ def fitted(scenario: Scenario, timeout: float) -> Scenario:
         about=f"{scenario.about} {found}, and the objectives allow an outage of {rule}.",
         objective=replace(objective, application_outage=application, write_outage=write, read_outage=read),
         steps=tuple(
-            replace(step, lasts=round(step.lasts + more, 3)) if step.lasts and step.target in _LEADS else step
+            replace(step, lasts=round(step.lasts + more, 3)) if step.lasts and step.target == "leader" else step
             for step in scenario.steps
         ),
         load=replace(scenario.load, timeout=round(scenario.load.timeout + more, 3)),
