@@ -53,7 +53,7 @@ _COMPUTED = (
     "Allocations", "ReadAllocs", "WriteAllocs", "ReadClaims", "WriteClaims", "PastClaims", "Schedulable", "Provider",
     "ProviderVersion", "ControllerRequired", "ControllersHealthy", "ControllersExpected", "NodesHealthy",
     "NodesExpected", "ResourceExhausted", "CreateIndex", "ModifyIndex", "CreateTime", "ModifyTime", "CurrentReaders",
-    "CurrentWriters", "Version", "Attachments", "PublishContext",
+    "CurrentWriters", "Version", "Attachments", "PublishContext", "Number",
 )  # fmt: skip
 _NAMES = {name.lower(): name for name in (*_SETTABLE, *_COMPUTED)}
 _IN_FILES_TOO = frozenset(("id", "name", "namespace", "secrets", "parameters", "context", "topologies"))
