@@ -106,10 +106,18 @@ def create_token(
         "Global": is_global,
         "ExpirationTTL": ttl or ("1h" if node_id else ""),
     }
-    show_token(lambda: client.put("/v1/acl/token", body), "creating token", form, secret_file)
+    show_token(lambda: _with_secret(client.put("/v1/acl/token", body)), "creating token", form, secret_file)
     if ttl:
         complain("Time in which the cluster is down doesn't count towards --ttl, so an outage prolongs the token.")
     _warn_of_unknown(client, policies)
+
+
+def _with_secret(made: Any) -> Any:
+    """Return a new token. Raises ClientError if this is the answer to a repeated request, which lacks the secret."""
+    if made.get("SecretID"):
+        return made
+    first = f"run `volstore acl token delete {made['AccessorID']}`, and " if made else ""
+    raise ClientError(f"the token was made, but the only answer with its secret got lost; {first}create another token")
 
 
 def _warn_of_unknown(client: SyncClient, policies: Sequence[str]) -> None:
