@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import json
+from contextlib import nullcontext
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
@@ -16,6 +17,7 @@ from volstore.client.errors import refused, silent
 from volstore.client.exchange import Answer
 from volstore.client.members import MEMBERS, NEVER_REPEATED
 from volstore.client.over_aiohttp import OverAiohttp
+from volstore.core.store.outcomes import TOO_MANY_OF_ONE
 from volstore.protocol.probes import READY, SOCKET_HEADER
 
 A, B, C, PROXY = (f"10.0.0.{number}" for number in (1, 2, 3, 9))
@@ -231,3 +233,18 @@ def test_a_stale_watch_never_goes_back_to_the_state_of_a_server_that_lags():
 
     cluster = Cluster()
     assert run(cluster, program, stale=True)[0] == (5, 6)
+
+
+@pytest.mark.parametrize(("fault", "patience", "is_sent"), [(None, 0, True), (None, 30, False), (SILENT, 0, False)])
+def test_a_write_drops_its_key_only_without_patience_and_if_no_copy_may_be_waiting(fault, patience, is_sent):
+    class Full(Cluster):
+        async def send(self, server, request):
+            answer = await super().send(server, request)
+            if "Idempotency-Key" in request.headers:
+                return answer._replace(status=429, body=TOO_MANY_OF_ONE.encode())
+            return answer
+
+    cluster = Full({A: fault})
+    with nullcontext() if is_sent else pytest.raises(Unreachable if fault else HttpError):
+        run(cluster, write, patience=patience)
+    assert (None in cluster.keys) == is_sent

@@ -16,6 +16,7 @@ from tests.saved import SAVED
 from volstore.client import Answer, Unreachable
 from volstore.client.exchange import Request
 from volstore.client.over_aiohttp import OverAiohttp
+from volstore.core.store.outcomes import TOO_MANY_OF_ONE
 from volstore.node.host.state_dir import Identity
 from volstore.node.registry import Registry
 from volstore.node.work import PollAgain, RegistryUnavailable
@@ -163,3 +164,21 @@ async def test_waiting_requests_leave_a_silent_member_and_only_reports_lack_a_ke
     first, second = keys["/v1/volume/csi/v/claim"]
     assert first == second is not None
     assert keys["/v1/node/n/heartbeat"] == [None, None]
+
+
+@pytest.mark.parametrize(
+    ("path", "tries"), [("/v1/fence/f/outcome", 1), ("/v1/operation/o/lease", 1), ("/v1/volume/csi/v/claim", 3)]
+)
+async def test_no_request_waits_for_room_for_keys(monkeypatch, path, tries):
+    asked = []
+
+    async def send(self, server, request):
+        asked.append(request.target)
+        if "Idempotency-Key" in request.headers:
+            return Answer(server, 429, {"Retry-After": "1"}, TOO_MANY_OF_ONE.encode())
+        return Answer(server, 200, {}, b"")
+
+    monkeypatch.setattr(OverAiohttp, "send", send)
+    async with of_two_members() as registry:
+        await registry.done("PUT", path)
+    assert asked.count(path) == tries

@@ -21,7 +21,7 @@ from volstore.client.exchange import Answer, Job, Request, Rest, Transport, is_b
 from volstore.client.lookout import HELD, Better, Lookout, Result, discard
 from volstore.client.places import Place, Places
 from volstore.common.text import join_address
-from volstore.protocol.refusals import KEY_NEEDS_TOKEN, NO_LEADER, NOT_APPLIED, REASON_HEADER
+from volstore.protocol.refusals import KEY_NEEDS_TOKEN, NO_LEADER, NOT_APPLIED, REASON_HEADER, TOO_MANY_KEYS
 
 MEMBERS = "/v1/agent/members"
 ANSWERING = 15.0
@@ -94,10 +94,13 @@ class Members:
         if takes_key and self._of_volstore is not False and self._may_send_keys:
             keyed = request._replace(headers={"Idempotency-Key": key or new_key(), **request.headers})
             answer = await self.repeat(keyed, harmless=None)
-            if answer.reason != KEY_NEEDS_TOKEN:
+            if answer.reason == KEY_NEEDS_TOKEN:
+                # A token that the servers don't know yet, as in a bootstrap, may be allowed a key later.
+                self._may_send_keys = bool(self._connection.token)
+            # Without patience, the write goes on without a key. A command must work when programs have used up the
+            # keys, because the operator needs commands to stop those programs.
+            elif answer.reason != TOO_MANY_KEYS or key or self._patience:
                 return answer
-            # A token that the servers don't know yet, as in a bootstrap, may be allowed a key later.
-            self._may_send_keys = bool(self._connection.token)
         return await self.repeat(request, harmless=request.method == "GET")
 
     async def repeat(self, request: Request, *, harmless: bool | None) -> Answer:
@@ -118,7 +121,7 @@ class Members:
             else:
                 failures.add(place, tried)
             self._leave(place)
-            asked = (tried.number("Retry-After") or 0) if isinstance(tried, Answer) else 0
+            asked = _pause_asked(tried)
             had_no_effect = _had_no_effect(tried)
             if harmless is None and self._of_volstore is None and not had_no_effect and len(self._places) > 1:
                 await self._lookout.better_than(self._places.present)  # Any answer shows whether this is volstore.
@@ -288,6 +291,12 @@ def _had_no_effect(tried: Result | Better) -> bool:
     if isinstance(tried, Answer):
         return tried.status == 429
     return isinstance(tried, BadAddress) or (isinstance(tried, Unreachable) and not tried.sent)
+
+
+def _pause_asked(tried: Result | Better) -> int:
+    """Return the seconds after which a server wants the request again. Room for keys may take minutes to come free, so
+    it isn't worth a wait beyond the client's patience."""
+    return (tried.number("Retry-After") or 0) if isinstance(tried, Answer) and tried.reason != TOO_MANY_KEYS else 0
 
 
 async def _read(rest: Rest) -> bytes | ClientError:

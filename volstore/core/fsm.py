@@ -23,6 +23,7 @@ from volstore.core.state import State
 from volstore.core.store.levels import LEVEL
 from volstore.core.store.outcomes import CAPACITY, Idempotency, Outcome, encode_outcome
 from volstore.core.store.snapshot import Captured
+from volstore.protocol.refusals import TOO_MANY_KEYS
 
 
 class Fsm:
@@ -113,7 +114,7 @@ def _refused(state: State, refusal: Refusal) -> Outcome:
 
 
 _TOO_MANY_KEYS = Refusal(
-    429, f"{CAPACITY} Idempotency-Keys are remembered, each for 10 minutes: repeat later, or send none"
+    429, f"{CAPACITY} Idempotency-Keys are remembered, each for 10 minutes: repeat later, or send none", TOO_MANY_KEYS
 )
 
 

@@ -35,7 +35,7 @@ from volstore.node.host.host import read_boot_id
 from volstore.node.host.state_dir import Identity
 from volstore.node.work import PollAgain, RegistryUnavailable
 from volstore.protocol.boots import Introduction, Reminder, Verdict, header_of
-from volstore.protocol.refusals import BOOT_UNCONFIRMED, OPERATION_RUNS
+from volstore.protocol.refusals import BOOT_UNCONFIRMED, OPERATION_RUNS, TOO_MANY_KEYS
 from volstore.protocol.reports import Expansion, HostReport, Measure, Outcome
 from volstore.protocol.versions import too_old_servers
 from volstore.protocol.work import Work
@@ -50,7 +50,7 @@ node counts as down."""
 COPIES_TTL = 2.0
 """A host with copies of replicated volumes acts as if its heartbeats were due within so many seconds. Its volumes are
 frozen until it reaches a server, and only a heartbeat shows that the present server has died with the other copy."""
-_REPORTS = ("/v1/node/", "/v1/operation/")
+_REPORTS = ("/v1/node/", "/v1/operation/", "/v1/fence/")
 """Requests below these paths get no Idempotency-Key. A fleet sends too many of them for the servers to remember, and
 heartbeats, leases and fences must not depend on room for keys."""
 _TEXT = 2048
@@ -210,11 +210,15 @@ class Registry:
         request = request_of(caller, method, path, (parameters or {}).items(), msgspec.to_builtins(body), seconds)
         # aiohttp would ask for gzip, and the server would then compress each node's work at each change.
         request = request._replace(headers={**request.headers, **headers, "Accept-Encoding": "identity"})
+        keyed = request
         if method != "GET" and not path.startswith(_REPORTS) and "idempotency_token" not in (parameters or {}):
             # A server that was left may go on later. Its copy of a claim or a delete must then have no effect.
-            request = request._replace(headers={**request.headers, "Idempotency-Key": new_key()})
+            keyed = request._replace(headers={**request.headers, "Idempotency-Key": new_key()})
         try:
-            answer = await self._members.repeat(request, harmless=True)
+            answer = await self._members.repeat(keyed, harmless=True)
+            if answer.reason == TOO_MANY_KEYS and keyed is not request:
+                # Other programs have used up the keys, which must not keep a service from starting.
+                answer = await self._members.repeat(request, harmless=True)
         except ClientError as error:
             self._note_silence()
             raise RegistryUnavailable(str(error)) from None

@@ -58,6 +58,8 @@ NEEDS_UPGRADE = "needs-upgrade"
 """503: The write had no effect, because a server runs a release that doesn't know such a write."""
 KEY_NEEDS_TOKEN = "key-needs-token"
 """400: With access control, only a caller with a token may send an Idempotency-Key."""
+TOO_MANY_KEYS = "too-many-keys"
+"""429: The servers have no room for another Idempotency-Key now. They still take the write without a key."""
 PROTECTED = "protected"
 """409: The volume or class is protected."""
 DISK_KEPT = "disk-kept"
@@ -86,6 +88,7 @@ _TEXTS = (
     (404, r"nothing to (release|detach)", NO_CLAIM),
     (400, r".*no CSI plugin named", NO_PLUGIN),
     (400, r".*Idempotency-Key is kept for", KEY_NEEDS_TOKEN),
+    (429, r"\d+ Idempotency-Keys are remembered", TOO_MANY_KEYS),
     (503, r"operation \S+ goes on ", OPERATION_RUNS),
     (503, r".*the write was not applied", NOT_APPLIED),
     (503, r"No cluster leader", NO_LEADER),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import re
 from datetime import datetime
 from pathlib import Path
@@ -15,6 +16,8 @@ from tests.cli.conftest import Cli, read, write
 from tests.cli.operator.helpers import files, mode
 from tests.http.registry import InProcessRegistry
 from tests.saved import SAVED
+from volstore.client import Unreachable
+from volstore.client.over_http_client import OverHttpClient
 
 __all__ = ["management", "registry"]
 
@@ -49,6 +52,31 @@ async def test_a_secret_that_its_file_does_not_take_is_shown(
     result = await cli("acl", "bootstrap", "-secret-file", "token", "-t", "{{.AccessorID}}")
     assert (result.code, "No space left" in result.stderr, "token" in files()) == (1, True, False)
     assert (await cli("acl", "token", "self", "-token", shown(result.stdout)["Secret ID"])).code == 0
+
+
+async def test_a_new_token_whose_secret_got_lost_is_a_failure_and_writes_no_file(management, cli, monkeypatch):
+    send, lost = OverHttpClient.send, []
+
+    async def loses_the_first_answer(self, server, request):
+        answer = await send(self, server, request)
+        if request.method == "PUT" and not lost:
+            lost.append(answer.json)
+            raise Unreachable("the server has died")
+        return answer
+
+    monkeypatch.setattr(OverHttpClient, "send", loses_the_first_answer)
+    address = os.environ["VOLSTORE_ADDR"]
+    both = f"--address={address},{address.replace('127.0.0.1', 'localhost')}"
+    result = await cli("acl", "token", "create", both, "-type=management", "-secret-file", "other")
+    assert (result.code, "other" in files()) == (1, False)
+    cure = re.search(r"`volstore (.*?)`", result.stderr)[1].split()
+    assert (cure[-1], (await cli(*cure)).code) == (lost[0]["AccessorID"], 0)
+
+
+async def test_commands_write_when_the_servers_have_no_room_for_keys(management, cli, monkeypatch):
+    monkeypatch.setattr("volstore.core.store.outcomes.CAPACITY", 0)
+    assert (await cli("namespace", "apply", "prod")).code == 0
+    assert "prod" in (await cli("namespace", "list")).stdout
 
 
 async def test_what_a_server_ignores_is_printed_as_a_warning(management: str, cli: Cli) -> None:
