@@ -14,6 +14,9 @@ _POLYNOMIAL = 0x82F63B78
 """The polynomial of CRC32C, with its bits reversed."""
 _TELLING_BYTES = 8
 """An unwritten sector doesn't have so many of a record's bytes by chance."""
+_LONGEST_SEARCH = 16 << 10
+"""In a longer record, a sector of a deleted file's data would too often pass for one wrong byte. The chance of that is
+255 in 2**32 for each byte of the record, which makes one in a thousand at this length."""
 
 
 def is_damaged(data: bytes, offset: int, end: int, difference: int) -> bool:
@@ -29,7 +32,7 @@ def is_damaged(data: bytes, offset: int, end: int, difference: int) -> bool:
         return True
     if sum(map(bool, difference.to_bytes(_CHECKSUM_BYTES))) == 1:
         return True  # One byte of the stored checksum is wrong.
-    place = _wrong_byte(offset, end, difference)
+    place = _wrong_byte(offset, end, difference) if end - offset <= _LONGEST_SEARCH else None
     if place is None:
         return False
     return end - place // SECTOR * SECTOR >= _TELLING_BYTES or not any(data[end : _sector_end(end - 1)])

@@ -66,6 +66,11 @@ def test_a_deleted_files_data_in_an_unwritten_sector_is_no_damage(spill):
         assert not is_damage(whole[: sector * SECTOR] + random.randbytes(SECTOR) + whole[(sector + 1) * SECTOR :])
 
 
+def test_a_deleted_files_data_in_a_long_record_is_no_damage_although_one_byte_could_explain_the_checksum():
+    whole = written(SECTOR, Random(0).randbytes(256 << 10)) + AHEAD
+    assert not is_damage(whole[: 9 * SECTOR] + Random(153).randbytes(SECTOR) + whole[10 * SECTOR :])
+
+
 @pytest.mark.parametrize(("offset", "size", "after"), [(100, 40, AHEAD), (SECTOR - 20, 600, AHEAD), (SECTOR, 480, b"")])
 def test_a_changed_byte_anywhere_in_the_last_record_is_damage(offset, size, after):
     random = Random(size)
