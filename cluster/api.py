@@ -222,5 +222,9 @@ class LogError(Exception):
     """The log refused or failed; the text says what was wrong and what would be right."""
 
 
+class DiskDamaged(LogError):
+    """This member's log or snapshot is damaged, so the member can't start until it gets an empty directory."""
+
+
 class Removed(LogError):
     """The cluster has removed this member."""

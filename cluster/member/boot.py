@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 from contextlib import suppress
 from dataclasses import dataclass
 
-from cluster.api import LogError
+from cluster.api import DiskDamaged, LogError
 from cluster.member.sessions import ReplicatedState
 from cluster.options import Options
 from cluster.ports import Disk, Random
@@ -14,7 +15,7 @@ from cluster.raft.membership import Configuration, Configurations
 from cluster.sealing import Keyring, Seals
 from cluster.storage import identity
 from cluster.storage.identity import DataIdentity, Refusal
-from cluster.storage.journal import Journal, JournalError, JournalFailed
+from cluster.storage.journal import Journal, JournalDamaged, JournalError, JournalFailed
 from cluster.storage.replay import recover
 from cluster.storage.sealed_disk import SealedDisk
 from cluster.storage.snapshots import Found, SnapshotMeta, SnapshotStore
@@ -47,7 +48,7 @@ async def boot(options: Options, state: ReplicatedState, disk: Disk, snapshot_di
     except (JournalError, OSError, ValueError) as error:
         # A ValueError means that a newer version wrote something that this version can't read.
         disk.unlock()
-        raise LogError(f"the data directory can't be used: {error}") from error
+        raise _unusable(error) from error
     except BaseException:
         disk.unlock()
         raise
@@ -60,7 +61,14 @@ def rehearse(disk: Disk, keys: Keyring, who: DataIdentity) -> None:
         base_index = recover(disk, Seals(keys, who.incarnation)).view.base_index
         _choose(base_index, SnapshotStore(SealedDisk(disk, keys, who.incarnation)).survey())
     except (JournalError, OSError, ValueError) as error:
-        raise LogError(f"the data directory can't be used: {error}") from error
+        raise _unusable(error) from error
+
+
+def _unusable(error: Exception) -> LogError:
+    # A bad sector gives EIO, and so does a changed byte on a file system with checksums, such as btrfs.
+    is_unreadable = any(isinstance(one, OSError) and one.errno == errno.EIO for one in (error, error.__cause__))
+    kind = DiskDamaged if is_unreadable or isinstance(error, JournalDamaged) else LogError
+    return kind(f"the data directory can't be used: {error}")
 
 
 async def _boot(options: Options, state: ReplicatedState, disk: Disk, snapshot_disk: Disk, random: Random) -> Booted:
@@ -115,7 +123,7 @@ def _choose(base_index: int, found: Found) -> SnapshotMeta | None:
     snapshot = found.intact[0] if found.intact else None
     if base_index > (snapshot.index if snapshot is not None else 0):
         reason = str(found.damaged[0]) if found.damaged else "there is none"
-        raise LogError(
+        raise DiskDamaged(
             f"the log starts after entry {base_index} and no sound snapshot reaches it ({reason}): "
             "this disk can't be trusted, replace the member by a new one"
         )
@@ -128,7 +136,7 @@ async def _restore(state: ReplicatedState, store: SnapshotStore, snapshot: Snaps
     except ValueError as error:
         raise LogError(f"the snapshot of log index {snapshot.index} can't be restored: {error}") from None
     if state.digest() != snapshot.digest:
-        raise LogError(
+        raise DiskDamaged(
             f"the snapshot of log index {snapshot.index} restores to another state than it names: "
             "this disk can't be trusted, replace the member by a new one"
         )

@@ -1,10 +1,12 @@
 """`volstore agent --check` refuses what a start refuses, beside a running server, and changes nothing."""
 
+import errno
 import os
 import socket
 import subprocess
 import sys
 from datetime import UTC, datetime, timedelta
+from unittest import mock
 
 import pytest
 
@@ -49,10 +51,13 @@ def test_the_check_and_a_start_refuse_the_same_settings():
         assert agent("--check", "--config", file)[0] == 0
         code, said = agent("--check", "--config", file, "--notify-program", "/nowhere")
         assert (code, "notify_program /nowhere is no file" in said) == (2, True)
+        code, said = agent("--check", "--config", file, "--tls-ca-key-file", "/nowhere.pem")
+        assert (code, "certificate_not_renewed" in said, "/nowhere.pem" in said) == (0, True, True), said
         assert refusal(file, http_names=["new.example"], audit_file=f"{site.folder}/s1/audit") == ""
         assert "is no directory" in refusal(file, data_dir=f"{file}/data")
         for setting, value, why in wrong:
-            assert why in refusal(file, **{setting: value})
+            said = refusal(file, **{setting: value})
+            assert (why in said, "A lost disk" in said) == (True, False), said
         assert (site.files("s1"), Processes(site.folder / "s1").running("volstore")) == (files, pid)
 
         Processes(site.folder / "s1").stop("volstore")
@@ -63,6 +68,23 @@ def test_the_check_and_a_start_refuse_the_same_settings():
 
         restart(site, "s1", 'notify_program = "/nowhere"\n')
         assert any("notify_program /nowhere is no file" in problem for problem in site.problems("s1"))
+
+
+@pytest.mark.parametrize("folder", ["journal", "snapshots"])
+def test_the_check_and_a_start_name_the_cure_for_a_damaged_disk(folder):
+    with a_site() as site:
+        site.done(*site.server("s1"))
+        site.done("operator", "compact", "--forget-past")
+        Processes(site.folder / "s1").stop("volstore")
+        for number, is_damage in ((errno.EIO, True), (errno.EACCES, False)):
+            with mock.patch("cluster.storage.replay.read_segment", side_effect=OSError(number, "refused")):
+                said = refusal(site.folder / "s1/volstore.toml")
+            assert ("refused" in said, "A lost disk" in said) == (True, is_damage), said
+        for file in (site.folder / "s1/data" / folder).iterdir():
+            file.write_bytes(bytes(20) + file.read_bytes()[20:])
+        for check_only in (["--check"], []):
+            code, said = agent(*check_only, "--config", site.folder / "s1/volstore.toml")
+            assert (code != 0, "A lost disk" in said) == (True, True), said
 
 
 ANY_PORTS = {"http_addr": "127.0.0.1:0", "raft_addr": "127.0.0.1:0"}

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import structlog
 
-from cluster.api import LogError
+from cluster.api import DiskDamaged, LogError
 from cluster.disk import RealDisk
 from cluster.log import ReplicatedLog
 from cluster.storage import identity, snapshots
@@ -18,6 +18,14 @@ _AGAIN_AFTER = 30.0
 """If a replacement for a removed snapshot couldn't be written, the next try comes after so many seconds."""
 
 _log = structlog.get_logger("volstore.agent")
+
+
+def with_cure(error: Exception) -> str:
+    """The text of an error that stops a start. For a damaged disk it names the cure, which depends on the other
+    servers and on how this server was installed, so only the manual can give the commands."""
+    if not isinstance(error, DiskDamaged):
+        return str(error)
+    return f'{error}. Change no file in the data directory yet, and follow "A lost disk" in docs/setups/recovery.md'
 
 
 async def watch_directory(disk: RealDisk, failed: Callable[[BaseException], None]) -> None:

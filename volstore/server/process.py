@@ -32,6 +32,7 @@ from volstore.server.cluster_admin import cluster_to_serve
 from volstore.server.config.keys import KeysError
 from volstore.server.config.options import VERSION
 from volstore.server.config.tls import TlsError, members_client, tls_of
+from volstore.server.data_directory import with_cure
 from volstore.server.dev_node import DevNode, try_mounting
 from volstore.server.offline import REMOVED_MARKER
 from volstore.server.renewal import renew_before_start
@@ -129,7 +130,7 @@ async def _run(config: AgentConfig, reload: Reload, reloads: socket.socket | Non
         reason = ": ".join(filter(None, (error.filename, error.strerror))) if isinstance(error, OSError) else ""
         if isinstance(error, OSError) and error.errno == errno.EADDRINUSE:
             reason += "; another program has this port, perhaps Nomad: choose others with --http-addr and --raft-addr"
-        _log.error("agent_cannot_start", reason=reason or str(error))
+        _log.error("agent_cannot_start", reason=reason or with_cure(error))
         return 2 if isinstance(error, TlsError | KeysError) else 1
     try:
         loop.add_signal_handler(signal.SIGHUP, _reload, server, reload)

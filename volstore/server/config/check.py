@@ -14,6 +14,8 @@ from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 
+import structlog
+
 from cluster.api import LogError
 from cluster.disk import RealDisk
 from cluster.member.boot import rehearse
@@ -28,12 +30,15 @@ from volstore.common.text import host_and_port
 from volstore.server.cluster_admin import check_first_start
 from volstore.server.config.keys import KeysError, backup_keyring, data_keyring
 from volstore.server.config.tls import TlsError, tls_of
+from volstore.server.data_directory import with_cure
 from volstore.server.notify.delivery import why_not_run
 from volstore.server.renewal import renewed
 from volstore.tls.certificates import CertificateError
 
 _READINGS = 3
 """A running server may remove a file while it is read, so a directory counts as unusable only after so many tries."""
+
+_log = structlog.get_logger("volstore.tls")
 
 
 def become_the_servers_user(config: AgentConfig) -> str:
@@ -65,7 +70,7 @@ def check(config: AgentConfig) -> None:
         _check_audit_file(config)
         _check_addresses(config)
     except (LogError, TlsError, KeysError, UnfitLibrary) as error:
-        raise ConfigError(str(error)) from None
+        raise ConfigError(with_cure(error)) from None
     except OSError as error:
         raise ConfigError(": ".join(str(part) for part in (error.filename, error.strerror) if part)) from None
     if why := why_not_run(config.notify_program):
@@ -73,10 +78,12 @@ def check(config: AgentConfig) -> None:
 
 
 def _check_certificates(config: AgentConfig) -> None:
-    """A start renews the certificate first if it can, and otherwise goes on with the old certificate."""
+    """A start renews the certificate first if it can, and otherwise warns and goes on with the old certificate."""
     new, file = None, config.tls_cert_file
-    with suppress(CertificateError):
+    try:
         new = renewed(config)
+    except CertificateError as error:
+        _log.warning("certificate_not_renewed", reason=str(error))
     if new is None or file is None or not os.access(file.parent, os.W_OK):
         tls_of(config)
         return
