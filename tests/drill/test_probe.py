@@ -9,7 +9,9 @@ import pytest
 
 from tests.process.agents import free_ports
 from volstore.client import Client
+from volstore.drill.checks.application import PROXY_MORE
 from volstore.drill.progress import Progress
+from volstore.drill.report.verdict import verdict
 from volstore.drill.run import rehearse
 from volstore.drill.scenario import LoadSettings, Objective, Scenario, Step
 from volstore.drill.targets.local import LocalTarget
@@ -33,7 +35,7 @@ def passed(result, name):
 
 
 class BehindHaproxy(LocalTarget):
-    """Three servers on loopback, behind HAProxy with the shipped file, which lacks the servers `without`."""
+    """Three servers behind HAProxy with the shipped file, in which a comment begins at each text of `without`."""
 
     proxy = None
 
@@ -52,7 +54,7 @@ class BehindHaproxy(LocalTarget):
         pem.write_text(Path(tls["tls_cert_file"]).read_text() + Path(tls["tls_key_file"]).read_text())
         changes = {f"10.0.0.{n}:4646": server.url.removeprefix("https://") for n, server in enumerate(self.nodes, 1)}
         changes |= {"/etc/volstore/tls/ca.pem": tls["tls_ca_file"], "/etc/haproxy/volstore.pem": str(pem)}
-        changes |= {f"    server {name} ": "    # " for name in self._without}
+        changes |= dict.fromkeys(self._without, "#")
         for old, new in (changes | {"bind :8646": f"bind 127.0.0.1:{port}"}).items():
             assert old in text
             text = text.replace(old, new)
@@ -72,20 +74,24 @@ async def test_a_client_that_knows_no_other_server_fails_the_drill(tmp_path, mon
     result = await drilled(LocalTarget(3, tmp_path, own_network=False), 2.0, 0.1)
     assert not passed(result, CLIENT)
     assert {wait.call for wait in result.waits if wait.seconds > 2} == {"write", "read", "watch"}
+    assert "might have been much longer" in verdict(result)[1]
 
 
 async def test_the_shipped_client_and_the_shipped_proxy_go_on_while_a_server_is_silent(tmp_path):
     result = await drilled(BehindHaproxy(tmp_path), 30.0, 1.0)
     assert [check for check in result.checks if not check.passed] == []
     assert passed(result, PROXY)
+    assert "too long" not in verdict(result)[1]
     assert result.facts.behind_proxy
     assert [(server.name, bool(server.version)) for server in result.facts.servers] == [
         (f"s{n}", True) for n in (1, 2, 3)
     ]
 
 
-async def test_a_proxy_that_knows_no_other_server_fails_the_drill(tmp_path, monkeypatch):
-    monkeypatch.setattr("volstore.drill.checks.application.PROXY_MORE", 1.0)
-    result = await drilled(BehindHaproxy(tmp_path, without=("s1", "s3")), 2.0, 1.0)
+@pytest.mark.parametrize("without", [("server s1 ", "server s3 "), ("on-marked-down shutdown-sessions",)])
+async def test_a_proxy_that_leaves_requests_at_a_silent_server_fails_the_drill(tmp_path, without):
+    """The limit is longer than the shipped file needs, so only the broken file can explain the failure."""
+    result = await drilled(BehindHaproxy(tmp_path, without), 0.1, 1.0)
     assert not passed(result, PROXY)
-    assert result.facts.behind_proxy == ["s2"]
+    assert max(wait.seconds for wait in result.waits if wait.way == "proxy") > PROXY_MORE
+    assert result.facts.behind_proxy == ["s2"] or len(without) == 1

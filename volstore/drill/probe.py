@@ -15,11 +15,12 @@ from itertools import count
 
 from volstore.client import Client, Connection
 from volstore.client.over_aiohttp import OverAiohttp
-from volstore.client.rows import Volume
+from volstore.drill.callers import Caller, Plain, Shipped
 from volstore.drill.checks.application import limit
+from volstore.drill.exchange import Exchange
 from volstore.drill.record import Call, Wait, Way
-from volstore.drill.targets.target import Target, TargetError
-from volstore.drill.volumes import NAMESPACE, VALUE, volume_fields
+from volstore.drill.targets.target import Access, Target, TargetError
+from volstore.drill.volumes import NAMESPACE
 
 EVERY = 0.1
 """The pause between two writes, and between two reads, in seconds."""
@@ -44,7 +45,7 @@ class _Lane:
 class _Seat:
     """One client with a volume of its own. After an error it tries again, and its wait goes on."""
 
-    def __init__(self, probe: Probe, way: Way, client: Client, volume: str) -> None:
+    def __init__(self, probe: Probe, way: Way, client: Caller, volume: str) -> None:
         self.way = way
         self.lanes = {call: _Lane(probe.now()) for call in Call}
         self._probe = probe
@@ -90,28 +91,24 @@ class _Seat:
         lane.began = lane.answered = self._probe.now()
 
     async def _write(self) -> None:
-        await self._client.register(volume_fields(self._volume, str(self._written + 1)))
+        await self._client.write(self._volume, self._written + 1)
         self._written += 1
         self._exists.set()
 
     async def _read(self) -> None:
         written = self._written
-        if (found := _number(await self._client.read(Volume, self._volume))) < written:
+        if (found := await self._client.read(self._volume)) < written:
             raise ValueError(f"it returned the write number {found} after number {written} had been confirmed")
 
     async def _watch(self) -> None:
         """The volume changes all the time, so a watch waits from one new value to the next."""
         seen = self._written
-        async with aclosing(self._client.watch(Volume, self._volume)) as changes:
-            async for volume in changes:
-                if (found := _number(volume)) > seen:
+        async with aclosing(self._client.watch(self._volume)) as changes:
+            async for found in changes:
+                if found > seen:
                     seen = found
                     self._answered(Call.WATCH)
         raise ValueError("it ended by itself")
-
-
-def _number(volume: Volume | None) -> int:
-    return 0 if volume is None else int((volume.context or {})[VALUE])
 
 
 class Probe:
@@ -143,10 +140,9 @@ class Probe:
         """Raises TargetError if a client can't work although nothing is broken yet."""
         self._sit_at(self._target.nodes[0].name)
         if (proxy := self._target.proxy) is not None:
-            # Without patience the client doesn't learn the servers' own addresses, so it can't go around the proxy.
-            connection = Connection(proxy.url, self._target.access.token, NAMESPACE)
+            access = Access(self._target.access.token, proxy.tls)
             for _ in self._target.nodes:
-                self._sit(Way.PROXY, Client(connection, patience=0, transport=OverAiohttp(proxy.tls)))
+                self._sit(Way.PROXY, Plain(Exchange(access), proxy.url))
         await self._seated(self._seats)
         for seat, call, lane in _lanes(self._seats):
             if lane.answered < 0:
@@ -201,9 +197,9 @@ class Probe:
         """Seat a client with the default settings, and with all servers' addresses, of which `first` comes first."""
         servers, access = sorted(self._target.nodes, key=lambda server: server.name != first), self._target.access
         connection = Connection(",".join(server.url for server in servers), access.token, NAMESPACE)
-        return self._sit(Way.CLIENT, Client(connection, transport=OverAiohttp(access.tls)))
+        return self._sit(Way.CLIENT, Shipped(Client(connection, transport=OverAiohttp(access.tls))))
 
-    def _sit(self, way: Way, client: Client) -> _Seat:
+    def _sit(self, way: Way, client: Caller) -> _Seat:
         self._seats.append(_Seat(self, way, client, next(self._volumes)))
         return self._seats[-1]
 

@@ -49,6 +49,9 @@ def test_a_newcomer_sees_a_whole_game_day_and_is_told_what_was_left_out(game_day
     page = (tmp_path / "report.html").read_text()
     for fact in (result["cluster"]["cluster_id"], result["cluster"]["run_by"], result["cluster"]["servers"][2]["url"]):
         assert fact in page
+    for explanation in ("with the limit in brackets", "One disk in the registry"):
+        assert explanation in page
+        assert explanation in (tmp_path / "report.md").read_text()
 
 
 def test_the_first_failure_ends_the_game_day(game_day, tmp_path):

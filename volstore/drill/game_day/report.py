@@ -16,6 +16,7 @@ from volstore.drill.report.verdict import counted, fact_lines, missed, own_volum
 
 SCHEMA = "volstore.game-day/1"
 _HEADINGS = ("step", "what happens", "result", "read, write", "watch", "by proxy")
+_CAPTION = "The application's longest wait in each step, with the limit in brackets."
 _WORDS = (
     (
         "volstore",
@@ -134,7 +135,7 @@ def html(day: GameDay) -> str:
             "section",
             tag("h2", "Steps"),
             table(
-                "The application's longest wait in each step, with the limit in brackets.",
+                _CAPTION,
                 *steps(day),
                 figures=(3, 4, 5),
                 long=1,
@@ -164,7 +165,9 @@ def markdown(day: GameDay) -> str:
         *map(as_text, verdict(day)),
         as_table(("", ""), _facts(day)),
         *(with_history(check) for part in day.parts for check in part.checks if check.unproven or not check.passed),
+        _CAPTION,
         as_table(*steps(day)),
+        as_table(("word", "meaning"), _WORDS),
         _LIMITS,
     ]
     return "\n\n".join(parts) + "\n"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 
+from volstore.drill.checks.application import limit
 from volstore.drill.checks.promises import KEPT
 from volstore.drill.record import Call, Check, Facts, OwnVolumes, Result, Way
 from volstore.drill.report.figures import duration, longest_wait
@@ -45,7 +46,17 @@ def waited(results: Sequence[Result]) -> str:
         f"An application with volstore's client waited up to {duration(asking)} to read or write, and up to "
         f"{duration(watching)} to hear of a change"
     )
-    return text if proxied is None else f"{text}; through the proxy, it waited up to {duration(proxied)}"
+    if proxied is not None:
+        text += f"; through the proxy, an ordinary program waited up to {duration(proxied)}"
+    if any(map(_is_overdue, results)):
+        text += "; that is too long, and without the repair of the server the wait might have been much longer"
+    return text
+
+
+def _is_overdue(result: Result) -> bool:
+    """A drill heals a fault soon after a wait has passed its limit, so the length of that wait is only a minimum."""
+    objective = result.configuration["objective"]["application_outage"]
+    return objective is not None and any(wait.seconds > limit(objective, wait.way, wait.call) for wait in result.waits)
 
 
 def writes(results: Sequence[Result]) -> str:
