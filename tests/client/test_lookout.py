@@ -176,6 +176,12 @@ def test_a_write_that_must_not_move_avoids_a_silent_server_and_then_stays(produc
     assert cluster.asked == [A, B]
 
 
+def test_a_write_that_must_not_move_avoids_a_silent_server_on_a_slow_network_too():
+    cluster = Cluster({A: SILENT}, latency=1.5)
+    run(cluster, lambda client: client.request("PUT", "/v1/acl/token"), patience=0)
+    assert cluster.asked in ([B], [C])
+
+
 def test_a_write_is_not_repeated_at_a_nomad_that_has_never_answered():
     cluster = Cluster({A: SILENT}, product="")
     with pytest.raises(Unreachable, match="may still take effect"):

@@ -104,8 +104,11 @@ class Lookout:
             raise RuntimeError("the client is closed")
         return looking.result()
 
-    async def better_than(self, place: Place, grace: float = URGENT.grace) -> Better | None:
-        """Probe a place, and the other places if it isn't ready. Returns the first that is found to be better."""
+    async def better_than(
+        self, place: Place, grace: float = URGENT.grace, longest: float = CONNECTING
+    ) -> Better | None:
+        """Probe a place, and the other places if it isn't ready. Returns the first that is found to be better. The
+        other places get `grace` seconds to answer, or `longest` for as long as no place has answered."""
         transport = self._transport
         own = transport.start(self._probe(place))
         others: dict[Place, Job[_State]] = {}
@@ -113,12 +116,13 @@ class Lookout:
             await transport.wait([own], grace)
             if _state(own) < _State.READY:
                 others = {other: transport.start(self._probe(other)) for other in self._places if other != place}
-            until = transport.now() + grace
+            began = transport.now()
             while others and _state(own) < _State.READY:
                 pending = [job for job in (own, *others.values()) if not job.done()]
                 best = max(others, key=lambda other: _state(others[other]))
                 if (state := _state(others[best])) > _state(own):
                     return Better(best, state is _State.READY)
+                until = began + (grace if _state(own) > _State.SILENT else longest)
                 if not pending or (left := until - transport.now()) <= 0:
                     break
                 await transport.wait(pending, left)
@@ -150,7 +154,7 @@ class Lookout:
                 return None
             began = transport.now()
             is_of_use = len(self._places) > 1 or (pace is URGENT and place not in self._proxies)
-            if is_of_use and (better := await self.better_than(place, grace)):
+            if is_of_use and (better := await self.better_than(place, grace, grace)):
                 return better
             due = began + pace.every
             # If neither this server nor another has answered in time, the network may be slow.
