@@ -10,7 +10,7 @@ from pathlib import Path
 
 import aiohttp
 
-from tests.process.agents import add_plugin, agents, formed, until, volume
+from tests.process.agents import START_LIMIT, add_plugin, agents, formed, until, volume
 from volstore.client import Client, Connection, Volume, members_of
 from volstore.client.blocking import SyncClient
 
@@ -80,5 +80,12 @@ async def test_without_a_majority_commands_say_so_and_stale_reads_work(tmp_path:
                 code, out, complaints = await command(*words, "--stale")
                 assert (code, "kept" in out) == (0, True), complaints
                 assert complaints.count("has no leader, so its answers may be out of date") == 1
+            words = ("events", "--stale", "--index=0", "--topic=CSIVolume", f"--address={address}")
+            following = await asyncio.create_subprocess_exec(sys.executable, "-m", "volstore", *words, stdout=PIPE)
+            try:
+                assert b"kept: registered" in await asyncio.wait_for(following.stdout.readline(), START_LIMIT)
+            finally:
+                following.kill()
+                await following.communicate()
             async with Client(Connection(address)) as client:
                 assert [one.id for one in await client.find(Volume, stale=True)] == ["kept"]

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from volstore.cli_common.arguments import SingleDash, connected
+from volstore.cli_common.arguments import SingleDash, connected, stale_option
 from volstore.cli_common.output import complain, echo
 from volstore.client import SyncClient
 from volstore.common.text import json_text, printable
@@ -32,6 +32,7 @@ When its server is lost, falls silent or has no leader, it goes on at another me
     "--index", metavar="N", type=click.IntRange(min=0), help="Begin at this index; 0: at the oldest one kept."
 )
 @click.option("--json", "as_json", is_flag=True, help="Print the API's lines of JSON.")
+@stale_option
 @connected
 def events(client: SyncClient, topics: tuple[str, ...], index: int | None, as_json: bool) -> None:
     for line in client.events(*topics, index=index, lost=lambda why: complain(f"# {why}")):
