@@ -70,10 +70,14 @@ async def _withdraw(call: http.Call) -> http.Reply:
 
 
 async def _report_agent(call: http.Call) -> http.Reply:
-    must_name_boot(call, call.path_id(_MISSING))
     body = _AGENT_STATE.of(call.body)
     command = ReportAgent(call.path_id(_MISSING), body.state[:64], body.problem[:LONGEST_ERROR])
-    return (await http.commit(call, command)).reply()
+    return (await http.commit(call, command, _of_named_boot)).reply()
+
+
+async def _of_named_boot(call: http.Call, command: ReportAgent) -> ReportAgent:
+    must_name_boot(call, command.node_id)
+    return command
 
 
 READ_POWER_OFF = http.Read(

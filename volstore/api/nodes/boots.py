@@ -63,7 +63,10 @@ def _lacks_boot(call: http.Call, node_id: str) -> bool:
 
 def must_name_boot(call: http.Call, node_id: str) -> None:
     """Raise ApiError 409 if a request speaks for a node without naming a boot, although the node's agent names its
-    boots. Such a request may come from an old image of the host."""
+    boots. Such a request may come from an old image of the host.
+
+    A write must call this in the `prepare` of its commit, so that all copies of the request get the same answer.
+    """
     if _lacks_boot(call, node_id):
         raise ApiError(
             409,

@@ -198,9 +198,8 @@ async def _put(call: http.Call) -> http.Reply:
     if report.manages and (why := too_old_agent(node.attributes)):
         raise ApiError(409, why)
     call.caller.shows(call.service.registry.state, node.secret_hash)
-    if report.manages:
+    if report.manages and not http.repeats(call):
         await note_unnamed_boot(call, path_id)
-        must_name_boot(call, path_id)
     done = await http.commit(call, node_commands.ReportNode(replace(node, id=path_id), report.manages), _vouched)
     return done.reply(_reported(call, done.index))
 
@@ -208,6 +207,8 @@ async def _put(call: http.Call) -> http.Reply:
 async def _vouched(call: http.Call, command: node_commands.ReportNode) -> node_commands.ReportNode:
     """Add the reason of the node's last crash to its report. Mark the controllers that this node may not run as
     unhealthy there. They then get no calls, and so no volume's secrets."""
+    if command.manages:
+        must_name_boot(call, command.node.id)
     await call.barrier()
     state = call.service.registry.state
     if (known := state.node(command.node.id)) is not None:
