@@ -163,6 +163,22 @@ def test_a_new_cluster_gets_the_claims_of_the_backup(has_the_volume):
     assert claim(new, take_over=True) > 10**15
 
 
+@pytest.mark.parametrize("external_id", ["", "other-disk"])
+@pytest.mark.parametrize("here", ["unknown", "registered", "deregistered"])
+def test_a_cluster_with_volumes_of_its_own_gets_the_claims_of_the_backup(external_id, here):
+    register = put_volumes("default", (volume("x", external_id=external_id, access_mode=ONE),))
+    lost, new = alone(), alone()
+    lost.done(register)
+    claim(lost, id="x")
+    if here != "unknown":
+        new.done(register)
+    if here == "deregistered":
+        new.done(DeregisterVolume("default", "x"))
+    restore(new, backup_of(lost), foreign=True)
+    assert held(new, "x") == held(new.restored(), "x") == ["web/1"]
+    assert new.do(ClaimByName("default", "x", "other", WRITE)).status == 409
+
+
 @pytest.mark.parametrize("seed", range(8))
 def test_numbers_grow_through_releases_registers_restores_and_recoveries(seed):
     random, machine, highest = Random(seed), alone(), 0

@@ -14,6 +14,7 @@ from volstore.core.attachments.rows import WatchedAttachment
 from volstore.core.backups import unlisted
 from volstore.core.backups.declared import Backup
 from volstore.core.claims.changes import release_node
+from volstore.core.claims.rows import Claim
 from volstore.core.history.recorder import Recorder
 from volstore.core.kept import after_restore, keeping
 from volstore.core.kept.after_restore import DiskKey, disk_key
@@ -27,6 +28,7 @@ from volstore.core.nodes.rows import Plugin, reported
 from volstore.core.replicas import doubt as replicas
 from volstore.core.state import State
 from volstore.core.store import levels
+from volstore.core.store.frozen import NOTHING
 from volstore.core.store.tombstones import NODE
 from volstore.core.volume_backups import targets
 from volstore.core.volumes.rows import Volume
@@ -174,6 +176,24 @@ def _claims(state: State, theirs: State) -> None:
         if not (is_known or after_restore.is_needed(state, volume) or state.sharing_disk_in_use(volume)):
             claimed = after_restore.with_claims_of(volume, held)
             state.put_volume(replace(claimed, modify_index=state.index, touch_index=state.index))
+
+
+def named_claims(state: State, theirs: State) -> None:
+    """Give the backup's named claims to the volumes that the restore has registered again without their claims. Those
+    are the volumes without an external ID, and those that this cluster had deregistered."""
+    for held in theirs.oldest_volumes():
+        readers, writers = _named(held.read_claims), _named(held.write_claims)
+        volume = state.volume(held.namespace, held.id) if readers or writers else None
+        if volume is None or disk_key(volume) != disk_key(held):
+            continue
+        if not (after_restore.is_needed(state, volume) or state.sharing_disk_in_use(volume)):
+            named = replace(held, read_claims=readers, write_claims=writers, past_claims=NOTHING)
+            claimed = after_restore.with_claims_of(volume, named)
+            state.put_volume(replace(claimed, modify_index=state.index, touch_index=state.index))
+
+
+def _named(claims: dict[str, Claim]) -> dict[str, Claim]:
+    return {id: claim for id, claim in claims.items() if claim.holder} or NOTHING
 
 
 def _holders(state: State, backup: Backup, volumes: list[Volume], new_hosts: list[str]) -> None:

@@ -166,6 +166,7 @@ def _change_in_place(
     for step in declared.STEPS.values():
         step(state, found)
     if news:
+        inheriting.named_claims(state, backup)
         older_disks.take_in(state)
     state.recorder.restored(state)
     state.note(Restored())
