@@ -64,6 +64,7 @@ async def test_a_repeat_gets_the_first_number_and_changes_nothing(alone: Api):
         (WRITE | {"Holder": ""}, "missing holder"),
         (WRITE | {"Holder": "a/1"}, 'has the character "/"'),
         (WRITE | {"Holder": "my program"}, 'has the character " "'),
+        (WRITE | {"Holder": "web\u202e"}, "unprintable character U+202E"),
         (WRITE | {"Holder": "é" * 200}, "at most 256"),
         (WRITE | {"AllocationID": "a1"}, "Holder doesn't go with AllocationID"),
         (WRITE | {"Force": True}, "send TakeOver"),

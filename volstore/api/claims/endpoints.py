@@ -202,6 +202,10 @@ def _named_command(
     if mode != RELEASE:
         if asked.number or asked.force:
             raise ApiError(400, "validation: Number and Force are for a release: to replace a claim, send TakeOver")
+        # People must be able to copy the name from a message, to take the claim away. The applier can't check this,
+        # because the answer depends on Python's version of Unicode.
+        if hidden := [character for character in holder if not character.isprintable()]:
+            raise ApiError(400, f"validation: Holder has the unprintable character U+{ord(hidden[0]):04X}")
         return named.ClaimByName(namespace, id, holder, mode, asked.access_mode, asked.attachment_mode, asked.take_over)
     if not asked.number:
         raise ApiError(400, "validation: missing Number: a release gives the number that its claim was answered with")
