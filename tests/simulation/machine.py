@@ -61,8 +61,8 @@ class Flavour(Protocol):
 
     def command(self, key: str, input: tuple[object, ...], tag: str, time: float) -> bytes: ...
 
-    def background(self, number: int, time: float) -> bytes:
-        """A command beside the registers, for the load that it is."""
+    def background(self, number: int, time: float, seen: StateMachine | None = None) -> bytes:
+        """A command beside the registers, for the load that it is. Its sender has read the machine `seen`."""
         ...
 
     def output(self, input: tuple[object, ...], result: bytes) -> object: ...
@@ -154,7 +154,7 @@ class RegisterFlavour:
         packed: bytes = msgpack.packb([tag, key, list(input)])
         return packed
 
-    def background(self, number: int, time: float) -> bytes:
+    def background(self, number: int, time: float, seen: StateMachine | None = None) -> bytes:
         return self.command(f"background-{number % 50}", ("write", "x" * (number % 400)), f"b{number}", time)
 
     def output(self, input: tuple[object, ...], result: bytes) -> object:
@@ -191,14 +191,19 @@ def _of_a_fleet(draw: Random, number: int) -> tuple[commands.Command, ...]:
     )
 
 
-def _by_name(command: commands.Command, draw: Random, number: int) -> commands.Command:
-    """Turn every second claim and release into that of a named holder. Most releases guess a wrong number."""
-    if number % 2 or not isinstance(command, ClaimVolume | ReleaseClaim):
-        return command
-    holder = f"holder-{draw.randrange(2)}"
-    if isinstance(command, ClaimVolume):
-        return ClaimByName("default", command.id, holder, command.mode, take_over=draw.random() < 0.5)
-    return ReleaseByName("default", command.id, holder, draw.randint(1, 2 + number // 50), draw.random() < 0.5)
+def _of_a_holder(draw: Random, id: str, seen: StateMachine | None) -> commands.Command:
+    """Return what a program does that has read the volume `id` in the machine `seen`. If that machine lags, a release
+    names a claim that has ended."""
+    found = seen.fsm.state.volume("default", id) if isinstance(seen, WatchedFsm) else None
+    if found is None and seen is not None:
+        return put_volumes("default", (volume(id, access_mode=_SHARED[id]),))
+    held = [claim for claim in claims(found) if claim.holder] if found else []
+    if held and draw.random() < 0.5:
+        claim = draw.choice(held)
+        return ReleaseByName("default", id, claim.holder, claim.number, force=draw.random() < 0.5)
+    return ClaimByName(
+        "default", id, f"holder-{draw.randrange(2)}", draw.choice((0, 1, 1)), take_over=draw.random() < 0.5
+    )
 
 
 def _registering(given: Volume, number: int) -> commands.Command:
@@ -234,7 +239,7 @@ class RegistryFlavour:
             raise ValueError(f"the registry has no {input[0]!r}")
         return encode(Stamped(EPOCH + int(time * 1e9), command, Idempotency("client", tag, tag.encode())))
 
-    def background(self, number: int, time: float) -> bytes:
+    def background(self, number: int, time: float, seen: StateMachine | None = None) -> bytes:
         """Nodes, allocations and holders that come and go, and claim volumes that few may have at a time."""
         draw = Random(number)
         name, job = f"node-{draw.randrange(6)}", f"job-{draw.randrange(3)}"
@@ -256,7 +261,8 @@ class RegistryFlavour:
             DeleteNode(name),
             *_of_a_fleet(draw, number),
         )
-        return encode(Stamped(EPOCH + int(time * 1e9), _by_name(draw.choice(kinds), draw, number)))
+        command = draw.choice(kinds) if number % 4 else _of_a_holder(draw, shared, seen)
+        return encode(Stamped(EPOCH + int(time * 1e9), command))
 
     def flaw(self, machine: StateMachine) -> str | None:
         assert isinstance(machine, WatchedFsm)

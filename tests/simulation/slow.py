@@ -67,7 +67,8 @@ async def crowd(world: World, fault: Fault) -> None:
     count = int(_CROWD * (0.2 + fault.amount)) // (8 if world.settings.registry else 1)
     first = world.crowded + 1_000_000
     world.crowded += count
-    commands = [world.flavour.background(n, world.scheduler.now + n * 1e-9) for n in range(first, first + count)]
+    now = world.scheduler.now
+    commands = [world.flavour.background(n, now + n * 1e-9, server.machine) for n in range(first, first + count)]
 
     async def work(log: ReplicatedLog) -> None:
         assert server.loop is not None

@@ -112,7 +112,7 @@ class Workload:
             server = random.choice(list(world.servers.values()))
             self._background += 1
             number = self._background
-            command = world.flavour.background(number, _seconds(server) + number * 1e-6)
+            command = world.flavour.background(number, _seconds(server) + number * 1e-6, server.machine)
             await self._propose(server, command, 2.0)
 
     async def _propose(
