@@ -271,9 +271,9 @@ def start_without_snapshot(patch: Patch) -> None:
     """Unreadable snapshot: a node whose log builds on a snapshot that can't be read starts with an empty state."""
     advance = Applier.advance
 
-    def chosen(journal: Journal, found: Found) -> SnapshotMeta | None:
+    def chosen(base_index: int, found: Found) -> SnapshotMeta | None:
         newest = found.intact[0] if found.intact else None
-        return newest if newest is not None and newest.index >= journal.base_index else None
+        return newest if newest is not None and newest.index >= base_index else None
 
     def advanced(self: Applier, journal: Journal, commit_index: int) -> bool:
         return self.index >= journal.base_index and advance(self, journal, commit_index)
