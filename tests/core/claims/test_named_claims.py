@@ -165,17 +165,23 @@ def test_a_new_cluster_gets_the_claims_of_the_backup(has_the_volume):
 
 @pytest.mark.parametrize("external_id", ["", "other-disk"])
 @pytest.mark.parametrize("here", ["unknown", "registered", "deregistered"])
-def test_a_cluster_with_volumes_of_its_own_gets_the_claims_of_the_backup(external_id, here):
+@pytest.mark.parametrize("writer", ["web/1", "a1"])
+def test_a_cluster_with_volumes_of_its_own_gets_the_claims_of_the_backup(external_id, here, writer):
     register = put_volumes("default", (volume("x", external_id=external_id, access_mode=ONE),))
     lost, new = alone(), alone()
     lost.done(register)
-    claim(lost, id="x")
+    if writer == "a1":
+        lost.report("n1")
+        lost.done(PutAllocations((allocation("a1", node_id="n1"),)))
+        lost.done(commands.ClaimVolume("default", "x", "a1", WRITE))
+    else:
+        claim(lost, id="x")
     if here != "unknown":
         new.done(register)
     if here == "deregistered":
         new.done(DeregisterVolume("default", "x"))
     restore(new, backup_of(lost), foreign=True)
-    assert held(new, "x") == held(new.restored(), "x") == ["web/1"]
+    assert held(new, "x") == held(new.restored(), "x") == [writer]
     assert new.do(ClaimByName("default", "x", "other", WRITE)).status == 409
 
 

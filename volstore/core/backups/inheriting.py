@@ -39,8 +39,9 @@ def removed_nodes(state: State) -> set[str]:
     return {row.id for row in state.tombstones.since(0) if row.kind == NODE and state.node(row.id) is None}
 
 
-def inherit(state: State, backup: Backup) -> None:
-    """The state's index must already be beyond the backup's. The backup's own state is changed on the way."""
+def inherit(state: State, backup: Backup, known: set[str]) -> None:
+    """The state's index must already be beyond the backup's. The backup's own state is changed on the way. `known` has
+    the IDs of the allocations that this cluster had before the restore, and so knows better than the backup."""
     theirs, removed = backup.state, removed_nodes(state)
     # The backup's histories say how its volumes came about, so their arrival goes to a recorder that is thrown away.
     recorder, state.recorder = state.recorder, Recorder()
@@ -51,7 +52,7 @@ def inherit(state: State, backup: Backup) -> None:
     _snapshots(state, backup)
     _leaks(state, theirs)
     if state.has(levels.RESTORES_LEAVE_MACHINES):
-        _claims(state, theirs)
+        _claims(state, theirs, known)
     _holders(state, backup, volumes, new_hosts)
     for node_id in sorted(removed):
         release_node(state, node_id)
@@ -165,31 +166,30 @@ def _leaks(state: State, theirs: State) -> None:
                 restoring.stop(state, operation, "a backup was restored", may_have_run=True)
 
 
-def _claims(state: State, theirs: State) -> None:
+def _claims(state: State, theirs: State, known: set[str]) -> None:
     """Give an unused volume that both clusters know the claims that only the backup knows. A node agent reports its
-    mounts by itself, but nothing else would tell this cluster of a scheduler's writer."""
+    mounts by itself, but nothing else would tell this cluster of a scheduler's writer or of a named claim."""
     for held in theirs.oldest_volumes():
         volume = state.volume(held.namespace, held.id) if held.in_use else None
-        if volume is None or disk_key(volume) != disk_key(held) or theirs.attachments.of_volume(*disk_key(held)):
+        if volume is None or disk_key(volume) != disk_key(held):
             continue
-        is_known = any(map(state.allocation, (*held.read_claims, *held.write_claims)))
-        if not (is_known or after_restore.is_needed(state, volume) or state.sharing_disk_in_use(volume)):
+        if after_restore.is_needed(state, volume) or state.sharing_disk_in_use(volume):
+            continue
+        if theirs.attachments.of_volume(*disk_key(held)) or known & {*held.read_claims, *held.write_claims}:
+            readers, writers = _named(held.read_claims), _named(held.write_claims)
+            held = replace(held, read_claims=readers, write_claims=writers, past_claims=NOTHING)
+        if held.in_use:
             claimed = after_restore.with_claims_of(volume, held)
             state.put_volume(replace(claimed, modify_index=state.index, touch_index=state.index))
 
 
-def named_claims(state: State, theirs: State) -> None:
-    """Give the backup's named claims to the volumes that the restore has registered again without their claims. Those
-    are the volumes without an external ID, and those that this cluster had deregistered."""
-    for held in theirs.oldest_volumes():
-        readers, writers = _named(held.read_claims), _named(held.write_claims)
-        volume = state.volume(held.namespace, held.id) if readers or writers else None
-        if volume is None or disk_key(volume) != disk_key(held):
-            continue
-        if not (after_restore.is_needed(state, volume) or state.sharing_disk_in_use(volume)):
-            named = replace(held, read_claims=readers, write_claims=writers, past_claims=NOTHING)
-            claimed = after_restore.with_claims_of(volume, named)
-            state.put_volume(replace(claimed, modify_index=state.index, touch_index=state.index))
+def late_claims(state: State, theirs: State, known: set[str]) -> None:
+    """Give the backup's claims to the volumes that the restore has registered again without their claims. Those are the
+    volumes without an external ID, and those that this cluster had deregistered. `known` is as for `inherit`."""
+    if state.has(levels.RESTORES_LEAVE_MACHINES):
+        _claims(state, theirs, known)
+        for node_id in sorted(removed_nodes(state)):
+            release_node(state, node_id)
 
 
 def _named(claims: dict[str, Claim]) -> dict[str, Claim]:

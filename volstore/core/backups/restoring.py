@@ -160,13 +160,14 @@ def _change_in_place(
         recovery.begin(state, recovered=False, checked=hosts_checked, leaps=True)
     # The pause comes first, because each of the following steps may hand waiting operations to nodes.
     pause.begin(state, pause.RESTORED)
+    known = {allocation.id for allocation in state.allocations()} if news else set()
     if news:
-        inheriting.inherit(state, found)
+        inheriting.inherit(state, found, known)
     _cancel_deletes(state)
     for step in declared.STEPS.values():
         step(state, found)
     if news:
-        inheriting.named_claims(state, backup)
+        inheriting.late_claims(state, backup, known)
         older_disks.take_in(state)
     state.recorder.restored(state)
     state.note(Restored())
