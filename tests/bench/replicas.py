@@ -35,7 +35,12 @@ drbdsetup attach {number} /dev/{group}/hand /dev/{group}/hand-meta flexible
 ip link add hand type wireguard; ip address add 10.99.0.{own.number}/24 dev hand; ip link set hand up
 wg set hand private-key /run/hand.key listen-port {number} \\
     peer {key} endpoint {other.address}:{number} allowed-ips 10.99.0.{other.number}
-drbdsetup connect hand ipv4:10.99.0.{own.number}:{number} ipv4:10.99.0.{other.number}:{number} --protocol=C"""
+drbdsetup connect hand ipv4:10.99.0.{own.number}:{number} ipv4:10.99.0.{other.number}:{number} --protocol=C
+echo 'resource hand {{ device minor {number}; disk /dev/{group}/hand; meta-disk /dev/{group}/hand-meta;
+    on {own.name} {{ address 10.99.0.{own.number}:{number}; }}
+    on {other.name} {{ address 10.99.0.{other.number}:{number}; }} }}' >/etc/drbd.d/hand.res
+DRBD_MINOR={number} drbdadm before-resync-source minor-{number}"""
+"""The kernel asks `drbdadm` before each resync, and `drbdadm` refuses a device that no file describes."""
 _RESYNC = """dd if=/dev/zero of={data} bs=4M count=16 oflag=direct status=none
 began=$EPOCHREALTIME; drbdsetup invalidate {number}
 until [[ $(</proc/drbd) == *"{number}: cs:Connected ro:Secondary/Primary ds:UpToDate/UpToDate"* ]]; do sleep 0.1; done
@@ -44,7 +49,7 @@ echo $began $EPOCHREALTIME"""
 _SERVER_PORTS = {"a": 4656, "b": 4666}
 
 
-def writes(replicas: Replicas, rounds: int) -> list[Row]:
+def writes(replicas: Replicas, rounds: int) -> Iterator[Row]:
     """DRBD and WireGuard by hand have their default settings, and use the same thin pools. The two take turns at going
     first. The rounds are many and short, because the speed of an emulated guest drifts within seconds."""
     first, second = hosts = replicas.settle()
@@ -58,7 +63,6 @@ def writes(replicas: Replicas, rounds: int) -> list[Row]:
     replicas.on(first, f"drbdsetup new-current-uuid {_BY_HAND} --clear-bitmap; drbdsetup primary {_BY_HAND}")
     replicas.on(first, f"volstore mount {volume} /srv/ours; mkdir -p /srv/hand")
     replicas.on(first, f"mkfs.ext4 -q -b $(stat -fc %S /srv/ours) {device}; mount {device} /srv/hand")
-    found = []
     for size, block, count in (("4 KiB", "4k", 20), ("1 MiB", "1M", 4)):
         times = {"ours": [], "hand": []}
         for turn in range(rounds + 1):
@@ -68,16 +72,15 @@ def writes(replicas: Replicas, rounds: int) -> list[Row]:
                 times[place].append(float(re.search(r"([\d.]+) s,", said)[1]) * 1000 / count)
         ours, by_hand = (taken[1:] for taken in times.values())  # The first round allocates the blocks.
         spread = f"{short(min(ours))} to {short(max(ours))} ms in {rounds} rounds"
-        found.append(Row(f"a synced write of {size}", median(ours), " ms", median(by_hand), most=1.05, note=spread))
-    found.append(_whole_resync(replicas, first, second, volume))
+        yield Row(f"a synced write of {size}", median(ours), " ms", median(by_hand), most=1.05, note=spread)
+    yield _whole_resync(replicas, first, second, volume)
     replicas.on(first, f"umount /srv/hand; volstore unmount {volume}")
     for host in hosts:
-        replicas.on(host, "drbdsetup down hand; ip link delete hand; udevadm settle")
+        replicas.on(host, "drbdsetup down hand; rm /etc/drbd.d/hand.res; ip link delete hand; udevadm settle")
         replicas.on(host, f"lvremove -y {host.pool.group}/hand{{,-meta}}")
         replicas.start_writer(host)
     replicas.destroy(volume)
     replicas.settle()
-    return found
 
 
 def _whole_resync(replicas: Replicas, source: Machine, target: Machine, volume: str) -> Row:
