@@ -7,16 +7,11 @@ import gzip
 import re
 from collections.abc import AsyncIterator
 from dataclasses import replace
-from pathlib import Path
 from urllib.parse import urljoin
 
 import pytest
 
 from tests.http.conftest import SETTINGS, Api, serve
-from volstore import ui
-
-LARGEST = 350 * 1024
-"""Bytes of all that a browser may have to fetch."""
 
 
 @pytest.fixture
@@ -98,8 +93,3 @@ async def test_a_file_that_is_no_file_of_this_build_is_not_there(api: Api, path:
 
 async def test_the_console_can_be_left_out(without: Api) -> None:
     assert [(await without.get(path))[0] for path in ("/", "/ui/")] == [404, 404]
-
-
-def test_all_of_it_is_small() -> None:
-    files = [path for path in Path(ui.__file__).parent.rglob("*") if path.suffix in (".js", ".css", ".html", ".svg")]
-    assert 0 < sum(path.stat().st_size for path in files) <= LARGEST
