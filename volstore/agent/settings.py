@@ -224,8 +224,9 @@ SETTINGS: tuple[Setting, ...] = (
         "strict_register",
         "BOOL",
         _strictness,
-        "Refuse every register of a volume whose ID exists, with status 409, even if it has cas or comes from Nomad's "
-        "clients. Set this on every server.",
+        "Refuse every register of a volume whose ID exists, with status 409, even if it comes from Nomad's clients or "
+        "from volume apply. A single volume with cas, as the console's Change sends it, is still changed. Set this on "
+        "every server.",
         "false",
         switch=True,
         words=("single",),

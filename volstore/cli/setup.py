@@ -105,8 +105,8 @@ def setup() -> None:
     "--strict-register",
     type=click.Choice(["false", "true", "single"]),  # As in the settings, "single" means off.
     metavar="true|false",
-    help="Whether every register of a volume that exists gets status 409, also from Nomad's clients and with cas. "
-    "[false; with --join, the cluster's value]",
+    help="Whether every register of a volume that exists gets status 409, also from Nomad's clients and from volume "
+    "apply. [false; with --join, the cluster's value]",
 )
 @_directory
 @_dry_run

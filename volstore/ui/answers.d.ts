@@ -672,6 +672,7 @@ export interface OverviewView {
   LastSnapshot: LastSnapshotView | null
   LocalTo: string
   Namespace: string
+  Protected: boolean
   Readers: number
   Size: number
   Stuck: string
@@ -784,6 +785,7 @@ export interface SegmentsView {
 }
 
 export interface ServerHealthView {
+  Answers: boolean
   Name: string
   Node: ServerStatus | null
   Why: string

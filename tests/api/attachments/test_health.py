@@ -11,9 +11,11 @@ from tests.core.attachments.helpers import call, end, fleet, release, report, ta
 from tests.core.machine import Machine, allocation, controller, fingerprint, node, put_managed_node, put_node, volume
 from tests.core.replicas.cluster import host, hosts
 from tests.problems import details, of_registry, of_volume, seen
+from volstore.api.health.dead_hosts import as_facts
 from volstore.api.health.flapping import LOSSES, WINDOW_SECONDS, Flapping
 from volstore.api.health.metrics import families
 from volstore.api.health.report import MOST_SHOWN
+from volstore.api.operator.causes import causes_of
 from volstore.core.attachments import problems as troubles
 from volstore.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.core.attachments.problems import fence_helps
@@ -191,6 +193,31 @@ def test_a_node_that_is_down_without_volumes_is_a_problem_after_a_minute() -> No
     machine.done(SetNodeStatus("n2", "down"))
     found = [[one.id for one in of_registry(machine.state, machine.clock + later * 10**9)] for later in (50, 70)]
     assert found == [[], ["node-silent/n2"]]
+
+
+@pytest.mark.parametrize("put", [put_node, put_managed_node])
+@pytest.mark.parametrize(("count", "down", "named"), [(3, 1, 0), (3, 2, 2), (5, 2, 0), (4, 2, 2), (18, 18, 18)])
+def test_each_node_is_named_at_once_if_half_of_a_plugins_nodes_are_down(put, count, down, named) -> None:
+    machine = Machine()
+    for number in range(count):
+        machine.done(put(node(f"n{number}", node_plugins={"p": fingerprint()})))
+    for number in range(down):
+        machine.done(SetNodeStatus(f"n{number}", "down"))
+    causes = causes_of(machine.state, list(of_registry(machine.state, machine.clock)))
+    assert {cause.text for cause in causes} == {f"host n{number} is down" for number in range(named)}
+
+
+def test_the_removal_of_a_schedulers_dead_nodes_is_their_cure() -> None:
+    machine = Machine()
+    for id in ("a", "b", "c"):
+        machine.done(put_node(node(id, node_plugins={"p": fingerprint()})))
+    machine.done(SetNodeStatus("a", "down"))
+    machine.done(SetNodeStatus("b", "down"))
+    first, _ = as_facts(machine.state, list(of_registry(machine.state, machine.clock)))
+    assert first.text == "node a has stopped sending heartbeats, and 2 of the 3 nodes of plugin p are down"
+    assert first.cure.endswith("`volstore node remove -- a`.")
+    machine.done(DeleteNode("a"))
+    assert list(of_registry(machine.state, machine.clock)) == []
 
 
 def test_a_node_without_an_agent_is_not_to_be_fenced() -> None:

@@ -86,10 +86,10 @@ async def test_an_operators_change_is_reported_and_is_no_sign_of_life(api: Api) 
         await api.do("PUT", "/v1/node/node-1/eligibility", json={"Eligibility": "eligible"})
         words = [told for _, _, told in (await stream.summaries(6))[1:]]
     assert words == [
-        "drained",
-        "no longer drained, eligible",
-        "drained",
-        "no longer drained, ineligible",
+        "drain begun",
+        "drain ended, eligible",
+        "drain begun",
+        "drain ended, ineligible",
         "eligible",
     ]
     assert api.registry.heartbeats._deadlines["node-1"] == deadline

@@ -5,11 +5,12 @@ from __future__ import annotations
 from tests.api.attachments.helpers import fleet, put
 from tests.api.helpers import join
 from tests.api.operator.helpers import judged, status
+from tests.core.machine import Machine
 from tests.http.guarded import MANAGEMENT
 from tests.problems import details
 from volstore.api.health.flapping import Flapping
 from volstore.api.operator.causes import causes_of
-from volstore.api.operator.health import SERVER, silent_server
+from volstore.api.operator.health import SERVER, Report, judge, silent_server
 from volstore.core.attachments.problems import PLUGIN_UNHEALTHY
 from volstore.core.problem import Problem
 from volstore.core.wording import node_name
@@ -70,3 +71,10 @@ async def test_failing_backups_of_several_volumes_are_one_cause(fleet):
         ("several backups of volumes have failed or are late", ["backup-fails", "backup-old"]),
         ("c", []),
     ]
+
+
+def test_a_server_that_answers_with_an_error_is_not_called_silent():
+    asked = status("s1")
+    reports = [Report("s1", asked), Report("s2", status("s2")), Report("s3", None, "it answered 429", refuses=True)]
+    causes = causes_of(Machine().state, judge(asked, reports).problems)
+    assert [cause.text for cause in causes] == ["s3 is running, but its state is unknown: it answered 429"]

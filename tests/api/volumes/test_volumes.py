@@ -120,8 +120,9 @@ async def test_a_volume_of_another_plugin_or_in_conflict_is_refused_with_409(api
     await api.register("v")
     status, _, text = await api.do("PUT", "/v1/volume/csi/v", json={"Volumes": [volume("v", ExternalID="other")]})
     assert status == 409
-    assert text.startswith("volume exists: v")
-    assert "cannot be updated" in text
+    assert text.startswith(
+        "volume exists: v: an already existing volume cannot be updated in this way: volume external"
+    )
 
 
 async def test_a_plugin_without_a_controller_says_so_with_501(api: Api) -> None:

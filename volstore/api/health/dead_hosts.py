@@ -83,6 +83,10 @@ def as_facts(state: State, problems: Sequence[Problem]) -> list[Problem]:
         elif problem.kind == NODE_OFF and problem.node_id not in node_ids:  # This host has no heading.
             host = Host(node_name(state, problem.node_id), problem.node_id)
             found[position] = problem._replace(given_cure=replacing(state, [host]))
+        elif problem.kind == NODE_SILENT and problem.node_id:  # A scheduler's node can be neither fenced nor replaced.
+            remove = command_line("node remove", node_argument(state, problem.node_id))
+            cure = f"Start that node again. If it is gone for good, run `{remove}`."
+            found[position] = found[position]._replace(given_cure=cure)
     return found
 
 

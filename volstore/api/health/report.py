@@ -19,12 +19,14 @@ from volstore.core.state import State
 from volstore.http import toolkit as http
 
 MOST_SHOWN = 20
-"""Health lists at most so many problems of each kind, and a volume at most so many in all."""
+"""Health lists at most so many problems of each kind, and so does a volume."""
 
 
 class ServerHealthView(View):
-    """What a server reports about itself. If it doesn't answer, `Node` is null, and `Why` has the reason."""
+    """What a server reports about itself. If it reports nothing, `Node` is null, and `Why` has the reason. `Answers`
+    is false unless the server has answered, if only with an error."""
 
+    answers: bool
     name: str
     node: ServerStatus | None
     why: str
@@ -55,7 +57,10 @@ def health_view(seen: Seen) -> ClusterHealthView:
         details=[problem_view(problem) for problem in details],
         failure_tolerance=judge(seen.asked, seen.reports).tolerance if seen.asked else 0,
         healthy=all(problem.is_notice for problem in found),
-        nodes=[ServerHealthView(report.name, report.status, report.why) for report in seen.reports],
+        nodes=[
+            ServerHealthView(report.refuses or report.status is not None, report.name, report.status, report.why)
+            for report in seen.reports
+        ],
         notices=[problem_view(problem) for problem in found if problem.is_notice],
         problems=[problem.text for problem in details if not problem.is_notice],
         warnings=[problem.text for problem in details if problem.is_notice],
@@ -75,7 +80,7 @@ def limited(state: State, found: Iterable[Problem]) -> list[Problem]:
             omitted.setdefault(problem.kind, []).append(problem)
     for kind, rest in omitted.items():
         more = "there are more notices" if rest[0].is_notice else "more nodes have problems"
-        where = "see volstore volume status ID, and volstore node volumes NODE"
+        where = "see volstore node status, and volstore volume status ID"
         text = f"{more}: {len(rest)} of the kind {kind} aren't listed; {where}"
         number = sum(problem.number for problem in rest)
         shown.append(Problem(kind, text, dead_node_behind_all(state, rest), subject="*", number=number))
@@ -95,7 +100,7 @@ def _problems(call: http.Call, id: str, state: State) -> list[ProblemView]:
     )
     with_notices = call.query.flag("notices")
     found = [problem for problem in of_volume(seen, volume) if with_notices or is_detail(problem)]
-    return [problem_view(problem) for problem in with_cures(state, found[:MOST_SHOWN])]
+    return [problem_view(problem) for problem in with_cures(state, limited(state, found))]
 
 
 READ = http.Read(

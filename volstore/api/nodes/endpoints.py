@@ -114,9 +114,9 @@ def _summary(event: RowChanged[Node]) -> str:
     if event.old is not None and not _is_report(event):
         old, new = reported(event.old), reported(event.new)
         if new.drain is not None:
-            return "drained" if old.drain is None else "drained otherwise"
+            return "drain begun" if old.drain is None else "drain changed"
         state = "ineligible" if new.ineligible else "eligible"
-        return f"no longer drained, {state}" if old.drain is not None else state
+        return f"drain ended, {state}" if old.drain is not None else state
     if event.old is None:
         return f"registered, {event.new.status}"
     return "reported" if event.old.status == event.new.status else f"{event.old.status} → {event.new.status}"

@@ -392,7 +392,7 @@ class _On:
                 server.http_address, "/v1/operator/node", headers=call.origin.headers, seconds=_ASK_SECONDS
             )
             if answer.status != 200:
-                return Report(server.name, None, f"it answered {answer.status}")
+                return Report(server.name, None, f"it answered {answer.status}", refuses=True)
             status = msgspec.json.decode(answer.body, type=ServerStatus)
             if status.name != server.name:
                 return Report(server.name, None, f"{status.name} answers at its last address, {server.http_address}")

@@ -22,6 +22,7 @@ from volstore.api.volumes.views import VolumeView, nobody, volume_view
 from volstore.core.attachments.problems import is_lost, is_stuck
 from volstore.core.attachments.rows import ATTACHING, Attachment, HostClaim
 from volstore.core.claims.rows import WRITE, Claim
+from volstore.core.facts.values import is_protected
 from volstore.core.lifecycle.disks.lives import has_source, known_size
 from volstore.core.lifecycle.rows import is_inconsistent
 from volstore.core.nodes.declared import declared_on
@@ -74,6 +75,7 @@ class OverviewView(View):
     - `Copies` is empty, and `Comparison` is null, unless the volume is replicated.
     - `Holder` says in words who has the volume, and is empty if nobody has it.
     - `LocalTo` names the node whose own storage holds the disk, and is empty if the disk isn't tied to a node.
+    - `Protected` says that the volume can't be deleted, deregistered or reverted.
     - `Readers` and `Writers` count users and not claims, because a host's containers share one claim.
     - `Size` is in bytes, and is 0 if it is unknown.
     - `Stuck` says why the volume can't leave a node, and is empty if it can.
@@ -92,6 +94,7 @@ class OverviewView(View):
     last_snapshot: LastSnapshotView | None
     local_to: str
     namespace: str
+    protected: bool
     readers: int
     size: int
     stuck: str
@@ -258,6 +261,7 @@ def overview_of(state: State, board: Board, stored: StorageBoard, volume: Volume
         last_snapshot=_last_snapshot(state, volume),
         local_to=host_name(state, home) if (home := _home_of(state, volume)) else "",
         namespace=volume.namespace,
+        protected=is_protected(state, volume),
         readers=readers,
         size=known_size(state, volume) or volume.requested_capacity_min,
         stuck=why_stuck(state, volume),

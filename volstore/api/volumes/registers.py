@@ -70,12 +70,14 @@ def _if_exists(call: http.Call, given: Sequence[Volume]) -> int:
     """Return the status with which an existing volume is refused, or 0 if the register may change it.
 
     The Volumes API page calls a second register an error, while Nomad's clients change a volume in that way. Only the
-    page sends a single volume as the body, so the body's form tells what the caller expects.
+    page sends a single volume as the body, so the body's form tells what the caller expects. A single volume
+    with `cas` is a deliberate change of what the caller has read, so even a strict server takes it.
     """
     if call.only_if_absent:
         return 412
-    expects_new = isinstance(given, Single) and not call.query.given("cas")
-    return 409 if expects_new or call.service.settings.strict_register else 0
+    if isinstance(given, Single):
+        return 0 if call.query.given("cas") else 409
+    return 409 if call.service.settings.strict_register else 0
 
 
 async def for_older_members[R: Registration](call: http.Call, command: R) -> R:

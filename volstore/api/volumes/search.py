@@ -70,6 +70,8 @@ class Wanted(Struct, frozen=True):
 
     query: VolumeQuery
     allocation_id: str = ""
+    plugin: str = ""
+    external_id: str = ""
     words: tuple[str, ...] = ()
     states: int = 0
     access_mode: str = ""
@@ -120,6 +122,7 @@ async def matching(
         if (
             (namespaces is not None and traits.namespace not in namespaces)
             or not traits.plugin_id.startswith(wanted.query.plugin_id)
+            or wanted.plugin not in ("", traits.plugin_id)
             or (
                 wanted.access_mode
                 and all(capability.access_mode != wanted.access_mode for capability in traits.capabilities)
@@ -156,6 +159,8 @@ def _hits(block: Block, words: tuple[str, ...]) -> list[bool]:
     texts, (first, *others) = block.column(searched_text), words
     hits = [first in text for text in texts]
     for word in others:
+        if not any(hits):
+            break
         hits = [hit and word in text for hit, text in zip(hits, texts, strict=True)]
     return hits
 
@@ -200,7 +205,6 @@ LARGEST_PAGE = 500
 DEEPEST = 10_000
 """A page may begin at most at this position, because each answer has to sort all volumes before its page."""
 LONGEST_SEARCH = 256
-MOST_WORDS = 10
 MOST_NODES = 20
 """At most so many nodes are shown for a volume, because thousands may share it."""
 
@@ -334,11 +338,17 @@ class FindVolumes:
         return wanted.trouble != STUCK or bool(why_stuck(state, volume))
 
     async def _candidates(self, state: State, time_slice: TimeSlice) -> AbstractAsyncContextManager[list[Block]]:
-        """Return the volumes to search. If an allocation or a node is wanted, the tables' indexes give its volumes.
-        Otherwise these are all volumes."""
+        """Return the volumes to search. If an allocation, a disk or a node is wanted, the tables' indexes give its
+        volumes. Otherwise these are all volumes."""
         query, allocation_id = self._wanted.query, self._wanted.allocation_id
+        disk = self._wanted.external_id
         if allocation_id:
-            return nullcontext(in_blocks(list(filter(query.matches, state.volumes_claimed_by(allocation_id)))))
+            claimed = (row for row in state.volumes_claimed_by(allocation_id) if disk in ("", row.external_id))
+            return nullcontext(in_blocks(list(filter(query.matches, claimed))))
+        if disk:
+            first = state.first_on_disk(self._wanted.plugin, disk)
+            names = [] if first is None else [first, *state.sharing_disk(first, state.volume_count())]
+            return nullcontext(in_blocks(list(filter(query.matches, names))))
         if query.node_id:
             volumes, _, _ = await rows_of_one_moment(state, Page(query))
             return nullcontext(in_blocks(volumes))
@@ -388,8 +398,8 @@ def _find(call: http.Call) -> FindVolumes:
     if len(search) > LONGEST_SEARCH:
         raise ApiError(400, f"validation: search has {len(search)} characters; {LONGEST_SEARCH} are taken")
     words = tuple(dict.fromkeys(search.lower().split()))
-    if len(words) > MOST_WORDS:
-        raise ApiError(400, f"validation: search has {len(words)} words; {MOST_WORDS} are taken")
+    if query.text("external_id") and not query.text("plugin"):
+        raise ApiError(400, "validation: external_id needs plugin too, because each plugin names its own disks")
     if size > LARGEST_PAGE:
         raise ApiError(400, f"validation: per_page is {size}; at most {LARGEST_PAGE} are shown at once")
     if offset > DEEPEST:
@@ -413,6 +423,8 @@ def _find(call: http.Call) -> FindVolumes:
                 node_id=query.text("node_id"),
             ),
             allocation_id=query.text("allocation_id"),
+            plugin=query.text("plugin"),
+            external_id=query.text("external_id"),
             words=words,
             states=_states(query),
             access_mode=query.text("access_mode"),
@@ -457,6 +469,8 @@ FIND = http.Read(
         http.Parameter("trouble", "Only volumes that are stuck on a node (stuck), or at least 90% full (full)."),
         http.Parameter("safety", f"Only volumes with such copies or recent backups: {', '.join(SAFETY)}."),
         PLUGIN_ID,
+        http.Parameter("plugin", "Only volumes of the plugin with exactly this ID."),
+        http.Parameter("external_id", "Only volumes of exactly this disk. It needs plugin too."),
         NODE_ID,
         http.Parameter("allocation_id", "Only volumes that this allocation claims."),
         http.Parameter("sort", "id, name, plugin, claims, capacity, changed or created."),

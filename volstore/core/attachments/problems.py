@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
 from volstore.common.text import command_line, shortened
@@ -22,7 +23,7 @@ from volstore.core.facts.values import advice
 from volstore.core.host_volumes.rows import UNAVAILABLE, HostVolume
 from volstore.core.lifecycle.problems import OPERATION_FAILS
 from volstore.core.nodes.plugins import needs_no_nodes
-from volstore.core.nodes.rows import Plugin
+from volstore.core.nodes.rows import Node, Plugin, reported
 from volstore.core.problem import IN_TEXT, NOTICE, OF_HOST, PROBLEM, Problem, declare, label
 from volstore.core.replicas.cures import fence_frees, has_lost_both_hosts
 from volstore.core.standbys.problems import is_being_stopped
@@ -47,7 +48,12 @@ _NAMED = 3
 """How many volumes or standbys one problem names."""
 
 NODE_DOWN = declare("node-down", PROBLEM, "A node is down and still has volumes.", OF_HOST)
-NODE_SILENT = declare("node-silent", PROBLEM, "A host that keeps no volume has been down for a minute.", OF_HOST)
+NODE_SILENT = declare(
+    "node-silent",
+    PROBLEM,
+    "A host that keeps no volume has been down for a minute, or a node is down with most others of its plugin.",
+    OF_HOST,
+)
 NODE_OFF = declare("node-off", NOTICE, "A host that is drained or fenced is down.", OF_HOST)
 NODE_UNCHECKED = declare("node-unchecked", PROBLEM, "Nodes must be checked after a recovery.", IN_TEXT)
 NODE_MOUNTS = declare(
@@ -110,23 +116,46 @@ def of_nodes(state: State, now: int) -> Iterator[Problem]:
     for id in attachments.unheard():
         if is_lost(state, id):
             yield Problem(NODE_UNCHECKED, for_people(state, silence(state, id)), id)
-    for node in state.nodes():
-        if node.status != "down":
-            continue
+    down = [node for node in state.nodes() if node.status == "down"]
+    outages = _outages(state, down)
+    for node in down:
+        outage = next((outages[id] for id in sorted(node.node_plugins) if id in outages), "")
         host, name = attachments.host(node.id), node_name(state, node.id)
         if is_lost(state, node.id) and (held := _held_by(state, node.id)):
             yield _node_down(state, node.id, held)
-        elif host is None or (host.fenced and host.revoked):
-            continue  # A node without a node agent is its scheduler's concern, and `of_hosts` reports the fence.
+        elif host is None:
+            # A single node without a node agent is its scheduler's concern.
+            if outage and not _is_retired(state, node):
+                yield Problem(NODE_SILENT, f"node {name} has stopped sending heartbeats, and {outage}", node.id)
+        elif host.fenced and host.revoked:
+            continue  # `of_hosts` reports the fence.
         elif any(row.pair.is_on(node.id) for row in state.replicas):
             continue  # The problem of its copies names the host.
         elif host.draining or host.fenced:
             off = "down" if host.fenced else absence(state, node.id).removeprefix("is ")
             yield Problem(NODE_OFF, f"node {name} is {'fenced' if host.fenced else 'drained'} and {off}", node.id)
-        elif abs(now // 10**9 - node.status_updated_at) >= SILENT_SECONDS:
+        elif outage or abs(now // 10**9 - node.status_updated_at) >= SILENT_SECONDS:
             is_stopped = state.failover.agent_is_stopped(node.id)
             why = absence(state, node.id) if is_stopped else "has stopped sending heartbeats"
             yield Problem(NODE_SILENT, f"node {name} {why}", node.id)
+
+
+def _outages(state: State, down: Iterable[Node]) -> dict[str, str]:
+    """Describe, by its ID, each plugin that has lost several nodes and at least half of them. That is no quick reboot
+    and no scheduler's routine, and leaves few places to which a volume could move."""
+    lost = Counter(id for node in down if not _is_retired(state, node) for id in node.node_plugins)
+    totals = {id: len(list(state.instances.node_ids(id)[1])) for id in lost}
+    return {
+        id: f"{count} of the {totals[id]} nodes of plugin {id} are down"
+        for id, count in lost.items()
+        if count > 1 and 2 * count >= totals[id]
+    }
+
+
+def _is_retired(state: State, node: Node) -> bool:
+    """Whether somebody has taken the node out of service, so that its silence is expected."""
+    host = state.attachments.host(node.id)
+    return reported(node).drain is not None or (host is not None and (host.draining or host.fenced))
 
 
 def of_volumes_nodes(state: State, volume: Volume) -> Iterator[Problem]:
