@@ -17,7 +17,7 @@ from msgspec import Struct
 from volstore.api.acl.views import go_time
 from volstore.api.common.paging import Order, PageRequest, answer
 from volstore.api.common.views import View, encode
-from volstore.api.events.summaries import change_words, holders_in, shown, who_words
+from volstore.api.events.summaries import cause_words, change_words, holders_in, shown, who_words
 from volstore.api.volumes.catalog import TimeSlice
 from volstore.api.volumes.lists import VOLUME
 from volstore.api.volumes.views import nobody, volume_view
@@ -69,9 +69,11 @@ class ChangeView(View):
     """A change of a volume. `By` and `Summary` describe it in words, with IDs. `PlainBy` and `PlainSummary` name
     hosts, containers, services and paths instead. `Holder` says whose claim it is about, as in "container pg on db-a";
     "" if it is about none. `Incident` is failover, host-down, host-crashed, service-failed or backup-failed, and is
-    empty for an ordinary change, such as a planned move. For a failover, `Failover` names the hosts and the cause."""
+    empty for an ordinary change, such as a planned move. For a failover, `Failover` names the hosts and the cause.
+    `Cause` is the reason that `PlainSummary` gives in brackets, if the change wasn't simply requested."""
 
     by: str
+    cause: str
     failover: str
     fields: list[FieldView]
     holder: str
@@ -101,6 +103,7 @@ def _view(state: State, entry: VolumeChange) -> ChangeView:
             fields.append(FieldView(moved.name, new, old))
     return ChangeView(
         by=who_words(who),
+        cause=cause_words(change),
         failover=incident.text if incident is not None and incident.kind == FAILOVER else "",
         fields=fields,
         holder=holders_in(state, change),

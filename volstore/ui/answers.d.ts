@@ -177,6 +177,7 @@ export interface CauseView {
 
 export interface ChangeView {
   By: string
+  Cause: string
   Failover: string
   Fields: FieldView[]
   Holder: string
@@ -431,6 +432,7 @@ export interface FoundVolumeView {
   ControllerRequired: boolean
   ControllersExpected: number
   ControllersHealthy: number
+  CreateIndex: number
   CreateTime: number
   ExternalID: string
   HeldOn: HolderView[] | null

@@ -55,10 +55,13 @@ def moved_fields(old: Volume, new: Volume) -> list[str]:
     """List the names of the fields that changed. Claims and indexes are left out, and so is the mode in which the
     volume is used, which follows from the claims."""
     names = dict.fromkeys((*old.__struct_fields__, *new.__struct_fields__))
+    # A field that a shorter form of the row lacks counts as empty.
     return [
         name
         for name in names
-        if name not in _COMPUTED and getattr(old, name, None) != getattr(new, name, None) and name != "create_time"
+        if name not in _COMPUTED
+        and (getattr(old, name, None) or None) != (getattr(new, name, None) or None)
+        and name != "create_time"
     ]
 
 
@@ -286,6 +289,10 @@ def change_words(change: history_changes.Change, state: State | None = None) -> 
     ):
         return f"{text} ({proof[1]})"
     return f"{text} ({CAUSES[change.cause]})" if change.cause in CAUSES else text
+
+
+def cause_words(change: history_changes.Change) -> str:
+    return CAUSES.get(change.cause, "")
 
 
 def _field_words(moved: history_changes.FieldMoved) -> str:

@@ -231,6 +231,7 @@ class FoundVolumeView(View):
     controller_required: bool
     controllers_expected: int
     controllers_healthy: int
+    create_index: int
     create_time: int
     external_id: str
     held_on: list[HolderView] | None
@@ -372,6 +373,7 @@ def _found(
         controller_required=shows_controller(shown),
         controllers_expected=shown.controllers_expected,
         controllers_healthy=shown.controllers_healthy,
+        create_index=volume.create_index,
         create_time=created,
         external_id=volume.external_id,
         held_on=holders,
