@@ -31,6 +31,7 @@ from volstore.core.classes.rows import Schedule, VolumeClass
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
+from volstore.core.facts.commands import RegisterWithFacts
 from volstore.core.fsm import Fsm
 from volstore.core.host_volumes.commands import DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.core.host_volumes.rows import HostVolume
@@ -65,6 +66,7 @@ from volstore.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.core.schedules.rows import OFF
 from volstore.core.store.levels import LEVEL
 from volstore.core.store.outcomes import Idempotency
+from volstore.core.volumes import labels
 from volstore.core.volumes.cas import IfUnchanged
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.volumes.rows import Capability, MountOptions, Topology, TopologyRequest
@@ -183,6 +185,11 @@ _node_ids = st.sampled_from(("n1", *NODE_IDS))
 _rarely_an_index = st.one_of(st.just(0), st.just(0), st.integers(1, 9))
 
 
+def _with_labels(volumes, meta):
+    facts = {(one.namespace, one.id): {labels.FACT: labels.as_text(meta)} for one in volumes}
+    return RegisterWithFacts(RegisterVolumes(volumes), facts)
+
+
 def _if_unchanged(write, index):
     named = write.volumes if isinstance(write, RegisterVolumes) else (write,)
     return IfUnchanged(write, {(one.namespace, one.id): index for one in named})
@@ -193,6 +200,7 @@ _commands: st.SearchStrategy[Command] = st.one_of(
     _registers,
     _merges,
     _merges,
+    st.builds(_with_labels, _merged_volumes, st.sampled_from(({}, {"owner": "a"}, {"owner": "b", "tier": "1"}))),
     st.builds(DeregisterVolume, _namespaces, _volume_ids, st.booleans()),
     st.builds(_if_unchanged, st.builds(RegisterVolumes, _merged_volumes), st.integers(0, 9)),
     st.builds(_if_unchanged, st.builds(DeregisterVolume, _namespaces, _volume_ids), st.integers(0, 9)),

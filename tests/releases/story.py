@@ -177,6 +177,10 @@ async def tell(log, machine):
         import story_of_named_claims
 
         await story_of_named_claims.tell(do)
+    if inside.feature_level() >= 15:
+        import story_of_level_15
+
+        await story_of_level_15.tell(do)
     if "take-claim" in do.kinds:
         for chapter in (access, claims, nodes, attachments, host_volumes):
             await chapter(do)

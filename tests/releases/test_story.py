@@ -40,5 +40,6 @@ async def test_the_story_applies_every_command_of_backups_and_replicates_a_volum
     await importlib.import_module("story_of_lost_hosts").tell(do)
     await importlib.import_module("story_of_clones").tell(do)
     await importlib.import_module("story_of_named_claims").tell(do)
+    await importlib.import_module("story_of_level_15").tell(do)
     assert applied >= {"remove-lost-node", "claim-by-name", "release-by-name"}
     assert applied >= {tag for tag, kind in do.kinds.items() if kind.__module__ == commands.__name__} > set()

@@ -102,6 +102,8 @@ class Volume(Row, frozen=True, kw_only=True):
     capacity: int | None = None
     """The size in bytes, or 0 if the registry doesn't know it."""
     context: dict[str, str] | None = None
+    meta: dict[str, str] = {}
+    """The volume's labels, which the rows of lists have too. Only volstore has this field."""
     mount_options: MountOptions | None = None
     secrets: dict[str, str] | None = None
     """Only the answer to a claim has the secrets. In any other row they are None."""

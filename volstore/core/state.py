@@ -54,7 +54,7 @@ from volstore.core.store.tables import Framed, Stored, Table, grown
 from volstore.core.store.tombstones import NAMESPACE, PLUGIN, Tombstones
 from volstore.core.volume_backups.rows import VolumeBackups
 from volstore.core.volumes.queries import VolumeQuery
-from volstore.core.volumes.rows import Key, Volume, dated
+from volstore.core.volumes.rows import DatedVolume, Key, Volume
 from volstore.core.volumes.tables import ChangedRows, Volumes
 
 
@@ -452,9 +452,9 @@ class State:
         """Move a volume's index after a change of a setting that its row doesn't hold, so that `cas` notices that."""
         volume = self.volume(namespace, id)
         if volume is not None and volume.modify_index != self.index and self.has(levels.FACTS_MOVE_THE_INDEX):
-            self.put_volume(
-                replace(dated(volume), modify_index=self.index, touch_index=self.index, modify_time=self.stamp), ()
-            )
+            # A row from before level 3 has no dates, and keeps its type, which says that it has top-level modes.
+            date = {"modify_time": self.stamp} if isinstance(volume, DatedVolume) else {}
+            self.put_volume(replace(volume, modify_index=self.index, touch_index=self.index, **date), ())
 
     def add_volumes(self, volumes: Sequence[Volume]) -> None:
         """As `put_volume` for each, but faster. They must be new, and have no claims."""

@@ -58,6 +58,7 @@ export interface AttachedVolumeView {
   CreateTime: number
   ExternalID: string
   ID: string
+  Meta: Record<string, string>
   ModifyIndex: number
   ModifyTime: number
   MountOptions: MountOptionsView

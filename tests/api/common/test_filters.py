@@ -23,7 +23,7 @@ from volstore.api.volumes.views import VolumeItem, nobody, volume_item, volume_v
 from volstore.core.claims.rows import Claim
 from volstore.core.nodes.rows import FullFingerprint, Node, Plugin, ReportedNode
 from volstore.core.state import State
-from volstore.core.volumes.rows import Capability, Topology, TopologyRequest, Volume
+from volstore.core.volumes.rows import Capability, Topology, TopologyRequest, Volume, labelled
 from volstore.http.json.parameters import NARROWING
 from volstore.http.server.openapi import document
 
@@ -333,6 +333,7 @@ def test_a_filter_reads_of_a_volume_what_its_view_shows(plugin: Plugin | None, c
         read_claims={"a1": Claim(allocation_id="a1", node_id="n1", mode=0)} if claimed else {},
         write_claims={"a2": Claim(allocation_id="a2", node_id="n2", mode=1)} if claimed else {},
     )  # fmt: skip
+    row = labelled(row, {"owner": "o"})
     for view in (volume_view(State(), row, plugin, nobody), volume_item(row, plugin)):
         for field in msgspec.structs.fields(type(view)):
             if field.encode_name not in filters.HIDDEN | {"MountOptions"}:

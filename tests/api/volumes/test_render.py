@@ -11,7 +11,7 @@ from volstore.api.volumes.views import ClaimView, claimed_volume_view, nobody, v
 from volstore.core.claims.rows import Claim
 from volstore.core.nodes.rows import Plugin
 from volstore.core.state import State
-from volstore.core.volumes.rows import Capability, DatedVolume, MountOptions, Topology, TopologyRequest
+from volstore.core.volumes.rows import Capability, LabelledVolume, MountOptions, Topology, TopologyRequest
 
 PLUGIN = Plugin(
     id="plugin",
@@ -26,7 +26,7 @@ PLUGIN = Plugin(
 READER = Claim(allocation_id="reader", node_id="n1", mode=0)
 WRITER = Claim(allocation_id="writer", node_id="n2", mode=1)
 PAST = Claim(allocation_id="past", node_id="n3", mode=0, state=1)
-VOLUME = DatedVolume(
+VOLUME = LabelledVolume(
     id="id",
     namespace="namespace",
     name="name",
@@ -56,6 +56,7 @@ VOLUME = DatedVolume(
     touch_index=10,
     create_time=11,
     modify_time=12,
+    meta={"owner": "o"},
 )
 
 
@@ -83,6 +84,7 @@ def test_every_field_stands_under_its_name() -> None:
         "create_time": 11,
         "external_id": "external",
         "id": "id",
+        "meta": {"owner": "o"},
         "modify_index": 9,
         "modify_time": 12,
         "name": "name",

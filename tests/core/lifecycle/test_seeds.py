@@ -30,6 +30,12 @@ def test_no_protected_disk_is_deleted():
     assert min(seen["SetFacts"], seen["restored"]) > 0
 
 
+def test_no_disk_is_lost_or_shared_when_volumes_get_other_names_and_labels():
+    acts = ["create", "create", "edit", "edit", "mount", "deregister", "bring_back", "delete", "copy"]
+    seen = sum((World(seed, acts).run() for seed in range(12)), Counter())
+    assert min(seen["renamed"], seen["RestoreVolume"], seen["restored"]) > 0
+
+
 @pytest.mark.nightly
 @pytest.mark.parametrize("name", FAULTS)
 def test_a_planted_fault_is_noticed(monkeypatch, name):

@@ -7,7 +7,7 @@ from tests.core.lifecycle.witness import key_of
 from tests.core.machine import SECOND
 from volstore.core.classes.commands import PutGuardedClass
 from volstore.core.classes.rows import GuardedClass, Schedule
-from volstore.core.facts.commands import SetFacts
+from volstore.core.facts.commands import RegisterWithFacts, SetFacts
 from volstore.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, RestoreVolume, RevertToKept, RevertVolume
 from volstore.core.kept.making_room import MakeRoom
 from volstore.core.lifecycle import guards
@@ -25,6 +25,7 @@ from volstore.core.lifecycle.commands import (
 from volstore.core.lifecycle.rows import CLEAN_UP
 from volstore.core.schedules.commands import SetSchedule
 from volstore.core.schedules.rows import OFF
+from volstore.core.volumes import labels
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.volumes.rows import Topology, Volume
 
@@ -44,7 +45,7 @@ class Users:
         further += (self.bring_back, self.end_kept, self.revert, self.forget_snapshot, self.rename, self.replace)
         self._acts = (self.create, self.delete, *further)
         self._weights = [3, draw.choice((1, 3)), *(draw.choice((0, 1, 1, 4)) for _ in further)]
-        only_if_favoured = self.protect, self.make_room, self.undo
+        only_if_favoured = self.protect, self.make_room, self.undo, self.edit
         if favourites := [act for act in (*self._acts, *only_if_favoured) if act.__name__ in world.favoured]:
             self._acts, self._weights = favourites, [world.favoured.count(act.__name__) for act in favourites]
             self._ids = self._ids[:2]
@@ -152,6 +153,21 @@ class Users:
         bounds = {"requested_capacity_min": draw.choice((5, 10, 80)), "requested_capacity_max": draw.choice((0, 10**6))}
         if volume.external_id:
             self._does(RegisterAndExpand((wanted(volume.id, namespace=volume.namespace, name=volume.name, **bounds),)))
+
+    def edit(self):
+        """A file with other labels, and perhaps another name, is applied twice. Only seeds that favour this do it."""
+        volume, draw, state = self._volume(), self._draw, self._world.state
+        key, meta = key_of(volume), draw.choice(({}, {"owner": "a"}, {"owner": "b"}))
+        name = draw.choice((volume.name, *self._ids))
+        given = wanted(volume.id, namespace=volume.namespace, name=name, requested_capacity_min=0)
+        command = RegisterWithFacts(RegisterVolumes((given,)), {key: {labels.FACT: labels.as_text(meta)}})
+        if volume.external_id and self._does(command):
+            row = state.volume(*key)
+            assert (row.name, row.meta) == (name, meta)
+            assert name == volume.name or not volume.in_use, "a volume in use was renamed"
+            self._witness.seen["renamed"] += name != volume.name
+            assert self._does(command)
+            assert state.volume(*key) is row, "an unchanged file was written"
 
     def mount(self):
         world, mounted = self._world, self._witness.mounted

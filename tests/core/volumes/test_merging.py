@@ -27,7 +27,6 @@ from volstore.core.volumes.rows import (
     Topology,
     TopologyRequest,
     Volume,
-    dates,
 )
 from volstore.core.volumes.validation import size
 
@@ -75,12 +74,8 @@ def test_the_same_again_is_good_and_absent_is_as_it_was(given: Volume, used: boo
     machine = registered(used=used)
     before = machine.volume("v")
     assert merge(machine, given) == (200, "")
-    after = machine.volume("v")
-    moved = {"modify_index", "touch_index", "modify_time"}
-    changed = {name for name in before.__struct_fields__ if getattr(before, name) != getattr(after, name)}
-    assert changed == moved
-    assert dates(after)[1] == machine.clock
-    assert after.in_use is used
+    assert machine.volume("v") is before
+    assert before.in_use is used
 
 
 @pytest.mark.parametrize("used", [False, True])
@@ -115,6 +110,8 @@ def test_a_field_that_names_or_makes_the_storage_stays(changes: dict[str, object
     machine = registered(used=used)
     machine.report("n2", node_plugins={"q": fingerprint()})
     before = machine.volume("v")
+    if not used and changes.keys() <= {"name", "parameters"}:
+        machine.state.level = 14  # Later levels let an unused volume change these.
     status, told = merge(machine, but(FULL, **changes))
     assert (status, told.partition(": claimed by ")[0]) == (409, BEGIN + text)
     assert ("claimed by allocation a1" in told) is used
@@ -302,7 +299,7 @@ def test_an_update_keeps_secrets_that_it_does_not_give() -> None:
     assert new.secrets == {}
     machine.done(RegisterVolumes((but(FULL, secrets={"password": "new"}),), keep_secrets=True))
     assert machine.volume("v").secrets == {"password": "new"}
-    assert machine.do(RegisterVolumes((but(quiet, name="other"),), keep_secrets=True)).status == 409
+    assert machine.do(RegisterVolumes((but(quiet, external_id="other"),), keep_secrets=True)).status == 409
 
 
 @pytest.mark.parametrize("keeps", [True, False])

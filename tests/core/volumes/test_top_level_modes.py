@@ -49,7 +49,8 @@ def registered(given=GIVEN, *, used=False):
 )
 @pytest.mark.parametrize(("given", "used"), [(GIVEN, False), (GIVEN, True), (OFFERED, False)])
 def test_only_an_unused_volume_takes_another_definition_and_never_another_disk(name, value, given, used):
-    machine, takes = registered(given, used=used), given is GIVEN and not used and name != "external_id"
+    machine = registered(given, used=used)
+    takes = not used and (name in ("name", "parameters") or (given is GIVEN and name != "external_id"))
     assert machine.do(RegisterVolumes((replace(given, **{name: value}),))).status == (200 if takes else 409)
     row = machine.volume("v")
     assert getattr(row, name) == (value if takes else getattr(given, name))

@@ -24,7 +24,9 @@ from volstore.core.facts.commands import RegisterWithFacts, SetFacts, changes_fa
 from volstore.core.facts.rows import VOLUME_FACTS, VolumeFacts
 from volstore.core.facts.values import facts_of, is_protected
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.errors import ApiError
+from volstore.core.volumes import labels
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 from volstore.http import toolkit as http
@@ -62,16 +64,25 @@ def with_facts(prepare: http.Prepare[Any], facts: FactsByVolume) -> http.Prepare
     facts change nothing, the plain command is used."""
     if not facts:
         return prepare
+    has_labels = any(labels.FACT in values for values in facts.values())
 
     async def prepare_both(call: http.Call, command: Any) -> Any:
         prepared = await prepare(call, command)
         if isinstance(prepared, http.Unchanged):
             return prepared
-        await call.barrier()
-        both = RegisterWithFacts(prepared, facts)
-        return both if changes_facts(call.service.registry.state, both) else prepared
+        if not (has_labels and call.service.registry.state.has(levels.LABELS)):
+            await call.barrier()
+        state = call.service.registry.state
+        both = RegisterWithFacts(prepared, facts if state.has(levels.LABELS) else _without_removals(facts))
+        return both if changes_facts(state, both) else prepared
 
     return prepare_both
+
+
+def _without_removals(facts: FactsByVolume) -> FactsByVolume:
+    """Leave out each empty `Meta`, which would be refused beside older servers. No volume has labels to remove yet."""
+    removal = labels.FACT, labels.NONE
+    return {key: dict(item for item in values.items() if item != removal) for key, values in facts.items()}
 
 
 class FactsView(View):

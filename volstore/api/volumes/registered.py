@@ -19,16 +19,20 @@ class Registered:
     """Builds the answer to a register. It shows the volumes as reads do, and leaves out any that were removed
     meanwhile."""
 
-    __slots__ = ("_call", "_texts", "_views", "_weight")
+    __slots__ = ("_call", "_commands", "_texts", "_views", "_weight")
 
     def __init__(self, call: http.Call, warnings: list[tuple[str, str]]) -> None:
         self._call, self._weight = call, 0
         self._views = bytearray()
         """The volumes' JSON, with commas between them."""
         self._texts = warnings
+        self._commands: list[RegisterVolumes] = []
 
     def add(self, command: RegisterVolumes) -> None:
         """Add the volumes of a command that was just applied."""
+        self._commands.append(command)
+
+    def _show(self, command: RegisterVolumes, index: int) -> None:
         state, rights, texts = self._call.service.registry.state, caller_rights(self._call), self._texts
         sees: views.Sees = views.nobody if rights is None else partial(sees_allocation, state, rights)
         asked = self._call.query.text("namespace")
@@ -53,14 +57,16 @@ class Registered:
             self._views += encode(view)
             if asked not in ("", http.EVERY, row.namespace):
                 texts.append((row.id, volume_body.other_namespace(row.namespace, asked)))
-            if row.create_index != row.modify_index:
-                texts += [(row.id, text) for text in volume_body.unseen(self._call, given, row, row.modify_index)]
-            for text in volume_body.of(state, given, row, visible, view.schedulable):
+            if existed := row.create_index < index:
+                texts += [(row.id, text) for text in volume_body.unseen(self._call, given, row, index)]
+            for text in volume_body.of(state, given, row, visible, view.schedulable, existed=existed):
                 texts.append((row.id, text))
 
-    def json(self, index: int) -> http.Json:
+    def json(self, index: int, *, applied_at: int = 0) -> http.Json:
         """Complete the answer, which can be done only once. A long answer is completed in its buffer, because a copy
-        would hold up the event loop."""
+        would hold up the event loop. `applied_at` is the index of the register, if that isn't the answer's `index`."""
+        for command in self._commands:
+            self._show(command, applied_at or index)
         text = self._views
         text[:0] = b'{"Index":%d,"KnownLeader":true,"LastContact":0,"NextToken":"","Volumes":[' % index
         text += b'],"Warnings":%b}' % (encode(volume_body.listed(self._texts)) if self._texts else b'""')

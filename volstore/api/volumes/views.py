@@ -59,7 +59,7 @@ _NO_OPTIONS = MountOptionsView("", None)
 
 
 class VolumeItem(View):
-    """A volume in a list."""
+    """A volume in a list. `Meta` has its labels, and is absent if it has none."""
 
     access_mode: str
     attachment_mode: str
@@ -72,6 +72,7 @@ class VolumeItem(View):
     current_writers: int
     external_id: str
     id: str
+    meta: dict[str, str] | msgspec.UnsetType
     modify_index: int
     modify_time: int
     name: str
@@ -86,7 +87,7 @@ class VolumeItem(View):
 
 
 class VolumeView(View):
-    """A single volume."""
+    """A single volume. `Meta` has its labels, and is absent if it has none."""
 
     access_mode: str
     allocations: list[dict[str, Any]]
@@ -101,6 +102,7 @@ class VolumeView(View):
     create_time: int
     external_id: str
     id: str
+    meta: dict[str, str] | msgspec.UnsetType
     modify_index: int
     modify_time: int
     mount_options: MountOptionsView
@@ -185,6 +187,7 @@ def volume_item(volume: volume_rows.Volume, plugin: Plugin | None) -> VolumeItem
         len(writers),
         volume.external_id,
         volume.id,
+        volume.meta or msgspec.UNSET,
         volume.modify_index,
         modified,
         volume.name,
@@ -219,7 +222,7 @@ def volume_view(state: State, volume: volume_rows.Volume, plugin: Plugin | None,
         volume_rows.given_empty(volume),
     )
     options = volume.mount_options
-    # The arguments are passed by position, in the alphabetical order of the fields. Passing 37 of them by name would
+    # The arguments are passed by position, in the alphabetical order of the fields. Passing 40 of them by name would
     # double the time for a view.
     return VolumeView(
         access,
@@ -235,6 +238,7 @@ def volume_view(state: State, volume: volume_rows.Volume, plugin: Plugin | None,
         created,
         volume.external_id,
         volume.id,
+        volume.meta or msgspec.UNSET,
         volume.modify_index,
         modified,
         _NO_OPTIONS if options is None and not empty else _hidden_options(options or volume_rows.MountOptions(), empty),

@@ -75,6 +75,7 @@ _ID = click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
     examples=[
         "volstore volume status db1",
         "volstore volume status --filter 'Schedulable == false' --per-page 50",
+        "volstore volume status --filter 'Meta.owner == billing' --output wide",
         "volstore volume status --watch",
     ]
 )
@@ -83,7 +84,7 @@ _ID = click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
 @click.option("--plugin", "plugin_id", metavar="ID", help="List the volumes of plugins whose ID begins with this.")
 @click.option("--node", "node_id", metavar="NODE", help="List the volumes that this node (name or ID) uses or owns.")
 @click.option("--node-pool", metavar="NAME", help="List host volumes of this node pool.")
-@click.option("--short", is_flag=True, help="Omit topologies, capabilities, allocations and claims.")
+@click.option("--short", is_flag=True, help="Omit labels, topologies, capabilities, allocations and claims.")
 @click.option("--verbose", is_flag=True, help="Show whole IDs of allocations and nodes; in a list, the disks, too.")
 @click.option("-q", "--quiet", is_flag=True, help="List only the IDs, each on a line.")
 @list_options
@@ -107,7 +108,7 @@ def status(
     ID may be the beginning of an ID. If several volumes match, they are listed, with exit code 1.
 
     On a terminal, the list shows each volume's size, use, class, holder and last snapshot. In a pipe it has Nomad's
-    columns, and --output wide has both.
+    columns. --output wide has both, and the labels.
     """
     if quiet and (volume_id is not None or verbose or form.wide or not form.for_people):
         raise click.UsageError("--quiet lists only IDs: leave out the ID, --verbose and other forms of output")
@@ -181,9 +182,9 @@ def register(client: SyncClient, file: str, volume_id: str, create_only: bool) -
     and the variables. The volumes of a namespace are registered together or not at all, but if they are too many for
     one request, they are sent in several, and an error names those that were registered.
 
-    An existing volume keeps what the file leaves out. `secrets {}` removes its secrets, and `mount_options {}` its
-    mount options, which can't change while the volume is in use. Name, parameters, source and topologies change only in
-    an unused volume, by a file with top-level access_mode and attachment_mode instead of capabilities.
+    An existing volume keeps what the file leaves out. An empty block `secrets {}`, `meta {}` or `mount_options {}`
+    removes those. Name, parameters and mount options change only while the volume is unused, and a disk that volstore
+    has created keeps its parameters.
     """
     # This is imported here, so that `volume status` doesn't load the parser of HCL.
     from volstore.formats.hcl import volume_file

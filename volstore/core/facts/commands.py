@@ -21,8 +21,9 @@ from volstore.core.rules import Refusal, Result, short
 from volstore.core.standbys.one_writer import automatic_refusal
 from volstore.core.state import State
 from volstore.core.store import levels
+from volstore.core.volumes import labels
 from volstore.core.volumes.commands import RegisterVolumes
-from volstore.core.volumes.rows import Key, Volume
+from volstore.core.volumes.rows import Key, Volume, dated, with_labels
 from volstore.protocol.volume_facts import (
     BACKUP_EXCLUDE,
     BACKUP_SCHEDULE,
@@ -35,10 +36,11 @@ from volstore.protocol.volume_facts import (
 )
 
 _DECIDE_WHAT_IS_SAVED = {BACKUP_SCHEDULE.name, BACKUP_THINNING.name, BACKUP_EXCLUDE.name}
+_LEVELS = {name: fact.level for name, fact in BY_NAME.items()} | {labels.FACT: levels.LABELS}
 
 
 def _level_of_facts(names: Iterable[str]) -> int:
-    return max((BY_NAME[name].level for name in names if name in BY_NAME), default=levels.FACTS)
+    return max((_LEVELS.get(name, levels.FACTS) for name in names), default=levels.FACTS)
 
 
 class SetFacts(Command, frozen=True, tag="set-facts"):
@@ -60,11 +62,15 @@ def _set_facts(state: State, command: SetFacts) -> Refusal | None:
         return refusal
     if refusal := automatic_refusal(state, volume, command.values.get(FAILOVER.name)):
         return refusal
-    before = facts_of(state, volume)
-    set_facts(state, volume, command.values)
-    if facts_of(state, volume) != before:
-        state.mark_changed(command.namespace, command.id)
+    _set_and_mark(state, volume, command.values)
     return None
+
+
+def _set_and_mark(state: State, volume: Volume, values: dict[str, str]) -> None:
+    before = facts_of(state, volume)
+    set_facts(state, volume, values)
+    if facts_of(state, volume) != before:
+        state.mark_changed(volume.namespace, volume.id)
 
 
 def _too_late_refusal(state: State, volume: Volume, values: dict[str, str]) -> Refusal | None:
@@ -122,7 +128,10 @@ Declaration(
 
 class RegisterWithFacts(Command, frozen=True, tag="register-with-facts"):
     """Apply `register`, and give its volumes these facts in the same step. With two commands, a mount could come in
-    between and show the wrong directory. A volume that is still being created gets its facts once it exists."""
+    between and show the wrong directory. A volume that is still being created gets its facts once it exists.
+
+    From level 15 on, a volume's labels may be among its facts (volumes/labels.py).
+    """
 
     register: RegisterVolumes | RegisterAndExpand | CreateVolumes
     facts: dict[Key, dict[str, str]]
@@ -130,22 +139,46 @@ class RegisterWithFacts(Command, frozen=True, tag="register-with-facts"):
 
 def _with_facts(state: State, command: RegisterWithFacts) -> Iterator[tuple[Volume, dict[str, str]]]:
     """Yield each volume for which the command has facts, together with those facts. The stored volume is used if there
-    is one, and otherwise the volume in the request."""
+    is one, and otherwise the volume in the request. Labels are left out."""
     for given in command.register.volumes:
-        if values := command.facts.get((given.namespace, given.id)):
+        if values := _without_labels(command.facts.get((given.namespace, given.id), {})):
             yield state.volume(given.namespace, given.id) or given, values
 
 
+def _without_labels(values: dict[str, str]) -> dict[str, str]:
+    return {name: value for name, value in values.items() if name != labels.FACT}
+
+
+def _labels_in(command: RegisterWithFacts) -> Iterator[tuple[Key, str]]:
+    return ((key, values[labels.FACT]) for key, values in command.facts.items() if labels.FACT in values)
+
+
+def labelled(state: State, command: RegisterWithFacts) -> RegisterVolumes | RegisterAndExpand | CreateVolumes:
+    """Return the command's register with the labels in its volumes, so that each row is written only once. The result
+    can't go into the log. A volume that is yet to be created stays as it is, because its operation will store it."""
+    creates = isinstance(command.register, CreateVolumes)
+    volumes = (
+        given
+        if creates and state.volume(given.namespace, given.id) is None
+        else labels.given_with(given, command.facts.get((given.namespace, given.id), {}))
+        for given in command.register.volumes
+    )
+    return replace(command.register, volumes=tuple(volumes))
+
+
 def changes_facts(state: State, command: RegisterWithFacts) -> bool:
-    """Whether the command would change any fact. If it wouldn't, the server can propose the plain register
+    """Whether the command names labels or would change any fact. Otherwise the server can propose the plain register
     instead."""
-    return any(
+    return any(_labels_in(command)) or any(
         state.volume(volume.namespace, volume.id) is None or not values.items() <= facts_of(state, volume).items()
         for volume, values in _with_facts(state, command)
     )
 
 
 def facts_refusal(state: State, command: RegisterWithFacts) -> Refusal | None:
+    for (_, id), text in _labels_in(command):
+        if refusal := labels.form_refusal(id, labels.of_text(text)):
+            return refusal
     for volume, values in _with_facts(state, command):
         if refusal := form_refusal(values) or disk_refusal(state, volume, values):
             return refusal
@@ -162,17 +195,29 @@ def _register_with_facts(state: State, command: RegisterWithFacts) -> Refusal | 
     if refusal := facts_refusal(state, command):
         return refusal
     stays = isinstance(register, CreateVolumes) and register.if_missing
-    outcome = DECLARATIONS[type(register)].apply(state, register)
+    outcome = DECLARATIONS[type(register)].apply(state, labelled(state, command))
     if isinstance(outcome, Refusal):
         return outcome
-    for volume, values in _with_facts(state, command):
-        if state.volume(volume.namespace, volume.id) is not None:
+    for key in ((given.namespace, given.id) for given in register.volumes):
+        if not (values := command.facts.get(key)):
+            continue
+        if (volume := state.volume(*key)) is not None:
             if not stays:
-                set_facts(state, volume, values)
-        elif (create := state.lifecycle.creating(volume.namespace, volume.id)) is not None:
+                _give(state, volume, values)
+        elif (create := state.lifecycle.creating(*key)) is not None:
             create = full_operation(create)
             state.lifecycle.store_quietly(replace(create, facts=create.facts | values))
     return outcome
+
+
+def _give(state: State, volume: Volume, values: dict[str, str]) -> None:
+    """Set the facts that came with a register. The labels are in the row already, unless a create from a class has
+    left the existing volume alone."""
+    if labels.FACT in values and (meta := labels.of_text(values[labels.FACT])) != volume.meta:
+        row = with_labels(dated(volume), meta)
+        state.put_volume(replace(row, modify_index=state.index, touch_index=state.index, modify_time=state.stamp), ())
+    if values.keys() != {labels.FACT}:
+        _set_and_mark(state, volume, values)
 
 
 def _may_register(state: State, rights: Rights, command: RegisterWithFacts) -> bool:
@@ -199,8 +244,12 @@ def _register_cost(state: State, command: RegisterWithFacts, most: int) -> int:
 
 def _register_quota(state: State, command: RegisterWithFacts, most_bytes: int) -> Refusal | None:
     quota = DECLARATIONS[type(command.register)].quota
-    refusals = (_quota(state, SetFacts(*key, values), most_bytes) for key, values in command.facts.items())
-    return (quota and quota(state, command.register, most_bytes)) or next(filter(None, refusals), None)
+    refusals = (
+        _quota(state, SetFacts(volume.namespace, volume.id, values), most_bytes)
+        for volume, values in _with_facts(state, command)
+        if not values.items() <= facts_of(state, volume).items()
+    )
+    return (quota and quota(state, labelled(state, command), most_bytes)) or next(filter(None, refusals), None)
 
 
 Declaration(

@@ -26,6 +26,7 @@ from volstore.core.schedules import giving
 from volstore.core.schedules.giving import own_schedule, schedule_of_words, schedule_words
 from volstore.core.state import State
 from volstore.core.volume_backups import settings as backup_settings
+from volstore.core.volumes import labels
 from volstore.core.volumes.rows import Volume
 from volstore.protocol import backup_options, volume_facts
 from volstore.protocol.refusals import PROTECTED as IS_PROTECTED
@@ -152,9 +153,9 @@ def _class_refusal(volume_class: VolumeClass | None, volume: Volume) -> Refusal 
 
 def set_facts(state: State, volume: Volume, values: Mapping[str, str]) -> None:
     """Give a registered volume these values, which the caller has checked. An empty value removes a fact, and facts
-    that aren't named stay as they are."""
+    that aren't named stay as they are. Labels aren't set, because they are in the volume's row."""
     before = facts_of(state, volume)
-    changed = {name: value for name, value in values.items() if value != before.get(name, "")}
+    changed = {name: value for name, value in values.items() if value != before.get(name, "") and name != labels.FACT}
     if not changed:
         return
     after = _given(before | changed)

@@ -17,7 +17,7 @@ from msgspec.structs import astuple, replace
 
 from volstore.core.claims.rows import Claim
 from volstore.core.store.frozen import NOTHING, Frozen
-from volstore.core.volumes.rows import DatedVolume, StatedVolume, Volume, dated
+from volstore.core.volumes.rows import DatedVolume, LabelledVolume, Volume, dated, with_labels
 from volstore.protocol.volume_facts import BY_NAME
 from volstore.protocol.volume_users import User
 
@@ -152,7 +152,7 @@ class Change(Frozen, frozen=True):
     came: bool = False
     fields: tuple[FieldMoved, ...] = ()
     claims: tuple[ClaimMoved, ...] = ()
-    row: StatedVolume | None = None
+    row: LabelledVolume | None = None
     gone: bool = False
     cut: bool = False
 
@@ -213,6 +213,8 @@ def difference(
         return whole if len(whole) <= MOST_BYTES else _encode(Change(index, date, at, cause, who, gone=True, cut=True))
     before, after = astuple(old)[:_TOLD_COUNT], astuple(new)[:_TOLD_COUNT]
     fields = () if before == after else tuple(_fields_moved(before, after))
+    if old.meta != new.meta:
+        fields += (FieldMoved("meta", msgspec.Raw(_encode(old.meta)), msgspec.Raw(_encode(new.meta))),)
     claims, more = _claims_moved(old, new, claimants)
     if not fields and not claims:
         return None
@@ -330,6 +332,8 @@ def undone(row: Volume | None, change: Change) -> Volume | None:
     before: dict[str, Any] = {
         moved.name: _reader(moved.name)(moved.old) for moved in change.fields if moved.name not in ("secrets", *_NOTED)
     }
+    if "meta" in before:
+        row = with_labels(dated(row), before.pop("meta"))
     for place, name in enumerate(_CLAIMS):
         claims = dict(getattr(row, name))
         for moved in change.claims:
@@ -352,5 +356,5 @@ def values(moved: FieldMoved) -> tuple[Any, Any] | None:
 def _reader(name: str) -> Any:
     if name in _NOTED:
         return msgspec.msgpack.Decoder(str).decode
-    field = next(field for field in msgspec.structs.fields(DatedVolume) if field.name == name)
+    field = next(field for field in msgspec.structs.fields(LabelledVolume) if field.name == name)
     return msgspec.msgpack.Decoder(field.type).decode

@@ -7,14 +7,14 @@ from collections.abc import Iterator
 from itertools import takewhile
 from operator import attrgetter
 
-from msgspec import field
-from msgspec.structs import asdict
+from msgspec import Raw, field, msgpack
+from msgspec.structs import asdict, replace
 
 from volstore.core.store.frozen import Frozen
 from volstore.core.store.rows import Note, Rows
 from volstore.core.store.tables import Ordered, Sizes, Stored, Table, grown
 from volstore.core.store.tombstones import Tombstones
-from volstore.core.volumes.rows import StatedVolume
+from volstore.core.volumes.rows import LabelledVolume, StatedVolume
 
 KEPT_VOLUME = "kept_volume"
 """This is the name of the kind of resource in events and tombstones."""
@@ -89,6 +89,18 @@ def damaged(row: KeptVolume, operation_id: str) -> DamagedVolume:
     return DamagedVolume(**asdict(row), operation_id=operation_id)
 
 
+_decode_fields = msgpack.Decoder(list[Raw]).decode
+_decode_volume = grown(StatedVolume, LabelledVolume)
+_decode_kept = grown(KeptVolume, DamagedVolume)
+_ANY_VOLUME = StatedVolume("")
+
+
+def _decode(encoded: bytes) -> KeptVolume:
+    """Decode a row. Its volume has one of two forms, between which msgspec can't choose, so it is decoded apart."""
+    volume, *rest = _decode_fields(encoded)
+    return replace(_decode_kept(msgpack.encode((_ANY_VOLUME, *rest))), volume=_decode_volume(bytes(volume)))
+
+
 class KeptVolumes(Rows[KeptVolume]):
     """The table of kept volumes, indexed by namespace, by name, by disk, and by the time of destruction. Lists are
     sorted oldest first."""
@@ -96,8 +108,7 @@ class KeptVolumes(Rows[KeptVolume]):
     __slots__ = ("_by_age", "_by_disk", "_by_name", "_counts", "_due")
 
     def __init__(self, tombstones: Tombstones, note: Note, sizes: Sizes) -> None:
-        decode = grown(KeptVolume, DamagedVolume)
-        super().__init__(KEPT_VOLUME, "kept_volumes", KeptVolume, attrgetter("id"), tombstones, note, decode, sizes)
+        super().__init__(KEPT_VOLUME, "kept_volumes", KeptVolume, attrgetter("id"), tombstones, note, _decode, sizes)
         self._by_age: Ordered[tuple[str, int, str]] = Ordered()
         self._by_name: dict[tuple[str, str], set[str]] = {}
         self._by_disk: dict[tuple[str, str], set[str]] = {}

@@ -38,6 +38,7 @@ from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.frozen import Frozen
 from volstore.core.volumes.commands import RegisterVolumes, may_define
+from volstore.core.volumes.merging import other_disk_refusal
 from volstore.core.volumes.registration import Registration
 from volstore.core.volumes.rows import Key, Volume
 
@@ -141,7 +142,8 @@ def _plan_known(state: State, command: CreateVolumes, existing: Volume, given: V
         # Refuse only a plugin that can't create at all. No call is needed here, so its controller may be down.
         if unable is not None and unable.status == 501:
             return unable
-        return creating.missing_refusal(given) or replace(given, capacity=0)
+        refusal = creating.missing_refusal(given) or other_disk_refusal(state, existing, given)
+        return refusal or replace(given, capacity=0)
     disk = state.lifecycle.disk_of(existing)
     sources = ((given.snapshot_id, existing.snapshot_id), (given.clone_id, existing.clone_id))
     if disk is None or disk.class_name != class_name or any(new and new != old for new, old in sources):

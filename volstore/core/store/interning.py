@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from volstore.core.store.frozen import NOTHING
-from volstore.core.volumes.rows import Volume
+from volstore.core.volumes.rows import LabelledVolume, Volume
 
 MOST = 512
 """How many results one function caches. When the cache is full, it is emptied."""
@@ -59,11 +59,13 @@ def _itself(value: Any) -> Any:
     return value
 
 
-_names, _kinds = first_seen(), first_seen()
+_names, _kinds, _labels = first_seen(), first_seen(), first_seen()
 
 
 def shared(row: Volume) -> Volume:
     """Return an equal row that shares its values with earlier rows. This is for rows that were just decoded."""
+    if isinstance(row, LabelledVolume):
+        row = replace(row, meta=_labels(row.meta))
     namespace, plugin_id, provider, version, access, attachment = _names(
         (row.namespace, row.plugin_id, row.provider, row.provider_version, row.access_mode, row.attachment_mode)
     )

@@ -6,13 +6,15 @@ and merging.py also makes the rows.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from volstore.core import quota
 from volstore.core.acl.callers import WRITE_VOLUME, Rights, may_mount
 from volstore.core.attachments import claiming
 from volstore.core.belongings import remove_volume
 from volstore.core.claims.holders import claims, holders, is_alive
 from volstore.core.commands import Command, Declaration, in_namespace
-from volstore.core.failover.rules import set_failover
+from volstore.core.failover.rules import own_failover, set_failover
 from volstore.core.history.changes import REQUEST
 from volstore.core.kept.keeping import keep_deregistered
 from volstore.core.lifecycle import guards
@@ -43,6 +45,7 @@ def merge_volumes(state: State, command: Registration, *, as_nomad: bool = False
     if refusal is not None:
         return refusal
     volumes = command.volumes
+    rows: Sequence[volume_rows.Volume]
     if len(volumes) > 1 and not any(state.volume(given.namespace, given.id) for given in volumes):
         rows = [merging.row_to_store(state, None, given, command, as_nomad) for given in volumes]
         state.add_volumes(rows)
@@ -50,9 +53,10 @@ def merge_volumes(state: State, command: Registration, *, as_nomad: bool = False
         rows = [merging.put_volume(state, given, command, as_nomad=as_nomad) for given in volumes]
     if command.failover:
         for row in rows:
-            if failover := command.failover.get((row.namespace, row.id)):
+            if (failover := command.failover.get((row.namespace, row.id))) and failover != own_failover(state, row):
                 set_failover(state, row, failover)
-    for row in rows if state.attachments.rows.rows else ():
+                state.mark_changed(row.namespace, row.id)
+    for row in (row for row in rows if row.modify_index == state.index) if state.attachments.rows.rows else ():
         for attachment in state.attachments.of_volume(row.plugin_id, row.external_id):
             state.attachments.touch(attachment.node_id, state.index)  # The node needs the volume's new secrets.
     return None
@@ -97,7 +101,7 @@ def _volume_grows(state: State, given: volume_rows.Volume) -> bool:
     return (
         old is None
         or len(given.requested_capabilities) > len(old.requested_capabilities)
-        or any_grows(old, given, "secrets", "context")
+        or any_grows(old, given, "secrets", "context", "name", "parameters", "meta")
         or (given.mount_options != volume_rows.MountOptions() and any_grows(old, given, "mount_options"))
         or (bool(given.access_mode) and any_grows(old, given, *merging.RETAKEN))
     )

@@ -1,15 +1,19 @@
 """Checks a register against the state, and makes the rows that the register stores.
 
-Registering an existing volume changes only the given fields. Fields that identify or create the storage can't change.
-Secrets and context can, even while the volume is in use, so that users can rotate them.
+Registering an existing volume changes only the given fields. Its external ID and its plugin never change. Secrets,
+context and labels can, even while the volume is in use. Its name and its parameters can while it is unused.
 
 Nomad's Volumes API page registers a volume with the top-level fields `AccessMode` and `AttachmentMode` instead of
-capabilities. From level 9 on, reads of such a volume show these modes. While the volume is unused, a register may
-change any of its fields except its external ID and its plugin.
+capabilities. From level 9 on, reads of such a volume show these modes. While the volume is unused, such a register may
+also replace its source and its topologies, as that page says, which today's Nomad refuses.
+
+The parameters, the source and the topologies of a disk that was created here never change. They say how and where the
+driver has made the disk, and a revert or a delete relies on them.
 """
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from operator import attrgetter
 from typing import Any
 
@@ -19,25 +23,38 @@ from volstore.core.claims.access_modes import own_modes
 from volstore.core.claims.holders import holders
 from volstore.core.classes.rules import hides_a_secret
 from volstore.core.lifecycle import guards
+from volstore.core.lifecycle.disks import lives
 from volstore.core.nodes.rows import Plugin
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.standbys.one_writer import automatic_refusal
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.frozen import NOTHING
-from volstore.core.store.interning import remembering
+from volstore.core.store.interning import first_seen, remembering
 from volstore.core.volumes import rows as volume_rows
-from volstore.core.volumes.registration import Registration
+from volstore.core.volumes.registration import NO_CONTEXT, NO_PARAMETERS, Registration
 from volstore.core.volumes.validation import merge_form_refusal, modes_and_capabilities, size
 from volstore.protocol import refusals
 from volstore.protocol.refusals import VOLUME_EXISTS
 
 RETAKEN = ("name", "clone_id", "snapshot_id", "parameters", "topologies", "requested_topologies")
-"""A register may change these fields only if the volume is unused and is given with top-level modes."""
+"""A register may change these fields only if the volume is unused. `_changeable` has the further conditions."""
 CLEARED = ("context", "parameters", "topologies")
-"""Such a register clears these fields if they are given as empty."""
+"""A register with top-level modes that may change these fields clears those that are given as empty."""
+_WITH_TOP_LEVEL_MODES = frozenset((*RETAKEN, *CLEARED))
 STRICT_REGISTER = "this server has strict_register on"
 _identifying = attrgetter("name", "external_id", "clone_id", "snapshot_id", "plugin_id", "parameters")
+_defining = attrgetter(
+    *RETAKEN,
+    "mount_options",
+    "secrets",
+    "context",
+    "requested_capabilities",
+    "requested_capacity_min",
+    "requested_capacity_max",
+    "capacity",
+    "meta",
+)
 _Kind = tuple[str, tuple[volume_rows.Capability, ...], volume_rows.TopologyRequest | None, dict[str, str]]
 
 
@@ -72,6 +89,8 @@ def check_merge(state: State, command: Registration, *, as_nomad: bool = False) 
         if existing is not None:
             if command.if_exists:
                 return _exists(volume, command.if_exists)
+            if refusal := _removal_refusal(state, existing, command):
+                return refusal
             given = _plain(volume)
             if not as_nomad:
                 existing, given = _prepared(state, existing, given, command)
@@ -132,23 +151,74 @@ def _prepared(
     Fields that level 9 lets a register change are copied into `existing`, so that the checks see no difference.
     """
     given = with_what_stays(state, existing, given, command)
-    if not has_top_level_modes(existing, given):
-        return existing, given
-    if (given.access_mode, given.attachment_mode) != volume_rows.shown_modes(existing):
+    top_level = has_top_level_modes(existing, given)
+    if top_level and (given.access_mode, given.attachment_mode) != volume_rows.shown_modes(existing):
         # The user changed the modes, so they replace the capabilities.
         given = replace(given, requested_capabilities=())
-    if existing.in_use:
+    if removed := _removed(state, existing, command):
+        existing = replace(existing, **dict.fromkeys(removed, NOTHING))
+    if not (changeable := _changeable(state, existing, top_level)):
         return existing, given
-    taken: dict[str, Any] = {name: getattr(given, name) for name in RETAKEN if getattr(given, name)}
+    taken: dict[str, Any] = {
+        name: getattr(given, name) for name in RETAKEN if name in changeable and getattr(given, name)
+    }
+    if not top_level:
+        return replace(existing, **taken), given
     for name in command.empty.get((given.namespace, given.id), ()):
-        if name in CLEARED:
+        if name in CLEARED and name in changeable:
             taken[name] = () if name == "topologies" else NOTHING
     if "requested_topologies" in taken and existing.topologies == _required(existing):
         taken.setdefault("topologies", ())  # The topologies came from the old request, so they are derived again.
     if given.requested_capacity_min or given.requested_capacity_max:
         taken |= {name: getattr(given, name) for name in ("requested_capacity_min", "requested_capacity_max")}
     existing = replace(existing, **taken)
-    return existing, replace(given, requested_topologies=existing.requested_topologies)
+    if "requested_topologies" in changeable or _asked(given) is None:
+        given = replace(given, requested_topologies=existing.requested_topologies)
+    return existing, given
+
+
+def _changeable(state: State, existing: volume_rows.Volume, top_level: bool) -> Collection[str]:
+    """Name those fields of RETAKEN and CLEARED that a register may change now."""
+    if existing.in_use:
+        return ()
+    if not state.has(levels.UNUSED_VOLUMES_CHANGE):
+        return _WITH_TOP_LEVEL_MODES if top_level else ()
+    if _attached_to(state, existing):
+        return ()
+    if lives.was_made_here(state, existing):
+        return ("name",)
+    return _WITH_TOP_LEVEL_MODES if top_level else ("name", "parameters")
+
+
+def _removed(state: State, existing: volume_rows.Volume, command: Registration) -> list[str]:
+    """Name the volume's fields that the register expressly removes."""
+    empty = command.empty.get((existing.namespace, existing.id), ())
+    if not (empty and state.has(levels.UNUSED_VOLUMES_CHANGE)):
+        return []
+    marks = {"context": NO_CONTEXT, "parameters": NO_PARAMETERS}
+    return [name for name, mark in marks.items() if mark in empty and getattr(existing, name)]
+
+
+def _removal_refusal(state: State, existing: volume_rows.Volume, command: Registration) -> Refusal | None:
+    removed = _removed(state, existing, command)
+    if removed and lives.was_made_here(state, existing):
+        return _not_updated(existing, [f"volume {removed[0]} cannot be removed"], "its disk was created here")
+    if "parameters" in removed and (use := _use(state, existing)):
+        return _not_updated(existing, ["volume parameters cannot be removed"], use)
+    return None
+
+
+def _use(state: State, volume: volume_rows.Volume) -> str:
+    """Say how the volume is in use, or return "" if it is unused."""
+    if volume.in_use:
+        return f"claimed by {holders(state, volume)}"
+    node_id = _attached_to(state, volume)
+    return node_id and f"node {node_id} has its disk attached; repeat this when the disk is detached"
+
+
+def _attached_to(state: State, volume: volume_rows.Volume) -> str:
+    """Return a node that has the volume's disk, or is getting it or giving it up. The result is "" if there is none."""
+    return min((row.node_id for row in state.attachments.of_volume(volume.plugin_id, volume.external_id)), default="")
 
 
 _REDACTED_FLAGS = (
@@ -200,10 +270,33 @@ def _change_refusal(state: State, existing: volume_rows.Volume, given: volume_ro
     moved = (given.requested_capacity_min, high) != (existing.requested_capacity_min, existing.requested_capacity_max)
     if moved and 0 < high < current:
         against.append(f"max requested capacity ({size(high)}) less than or equal to current ({size(current)})")
-    if not against:
-        return None
+    return _not_updated(existing, against, _obstacle(state, existing, given)) if against else None
+
+
+def _not_updated(existing: volume_rows.Volume, against: list[str], why: str) -> Refusal:
     text = f"volume exists: {existing.id}: cannot be updated so: unable to update volume: {', '.join(against)}"
-    return Refusal(409, f"{text}: claimed by {holders(state, existing)}" if existing.in_use else text, VOLUME_EXISTS)
+    return Refusal(409, f"{text}: {why}" if why else text, VOLUME_EXISTS)
+
+
+def _obstacle(state: State, existing: volume_rows.Volume, given: volume_rows.Volume) -> str:
+    """Say why a volume refuses a change that another volume would allow, or return ""."""
+    if existing.in_use:
+        return _use(state, existing)
+    if not state.has(levels.UNUSED_VOLUMES_CHANGE):
+        return ""
+    has_other_parameters = given.parameters and given.parameters != existing.parameters
+    if has_other_parameters and lives.was_made_here(state, existing):
+        return "its disk was created with the present parameters; for others, create a new volume and copy the data"
+    return _use(state, existing) if has_other_parameters or given.name not in ("", existing.name) else ""
+
+
+def other_disk_refusal(state: State, existing: volume_rows.Volume, given: volume_rows.Volume) -> Refusal | None:
+    """Refuse a create that has an existing volume's ID, but another name or other parameters. Its caller asks for
+    another disk, and must not take the existing disk for that."""
+    asked = replace(existing, name=given.name, parameters=given.parameters)
+    if not (state.has(levels.UNUSED_VOLUMES_CHANGE) and (against := _identity(existing, asked))):
+        return None
+    return _not_updated(existing, against, "a new disk needs another ID, and only a register changes these fields")
 
 
 def _identity(existing: volume_rows.Volume, given: volume_rows.Volume) -> list[str]:
@@ -290,11 +383,32 @@ def _options(existing: volume_rows.Volume, given: volume_rows.Volume) -> volume_
 
 def put_volume(
     state: State, given: volume_rows.Volume, command: Registration, *, as_nomad: bool = False
-) -> volume_rows.DatedVolume:
+) -> volume_rows.Volume:
+    """Store a valid volume, unless that would change nothing. Returns its row."""
     existing = state.volume(given.namespace, given.id)
     row = row_to_store(state, existing, given, command, as_nomad)
-    state.put_volume(row, None if existing is None else ())
+    if existing is None:
+        state.put_volume(row)
+        return row
+    if state.has(levels.NO_CHANGE_IS_NO_WRITE) and is_unchanged(existing, row):
+        if row.provider != existing.provider:  # Reads show the plugin's provider, so this is no change for them.
+            existing = replace(existing, provider=row.provider, touch_index=state.index)
+            state.put_volume(existing, ())
+        return existing
+    if row.name != existing.name and state.has(levels.UNUSED_VOLUMES_CHANGE) and lives.was_made_here(state, existing):
+        lives.pin(state, existing)  # The size of a disk from before level 10 is worked out from the volume's name.
+    state.put_volume(row, ())
     return row
+
+
+def is_unchanged(existing: volume_rows.Volume, row: volume_rows.Volume) -> bool:
+    """Whether `row`, which `row_to_store` has made, defines the volume as `existing` does. What the row remembers of
+    its plugin doesn't count, or an upgrade of the plugin would change every volume."""
+    return (
+        _defining(existing) == _defining(row)
+        and volume_rows.registered_modes(existing) == volume_rows.registered_modes(row)
+        and volume_rows.given_empty(existing) == volume_rows.given_empty(row)
+    )
 
 
 def row_to_store(
@@ -317,8 +431,9 @@ def row_to_store(
         if own is not None and not row.in_use:
             row = replace(row, access_mode=own.access_mode, attachment_mode=own.attachment_mode)
     if top_level or kept_empty or isinstance(row, volume_rows.StatedVolume):
-        return volume_rows.stated(row, top_level, own, kept_empty)
-    return row
+        row = volume_rows.stated(row, top_level, own, kept_empty)
+    # A merged row has the existing volume's labels, which stay unless the request names labels.
+    return volume_rows.with_labels(row, given.meta) if isinstance(given, volume_rows.LabelledVolume) else row
 
 
 def moves_kept_secrets(state: State, given: volume_rows.Volume, command: Registration) -> bool:
@@ -331,7 +446,7 @@ def moves_kept_secrets(state: State, given: volume_rows.Volume, command: Registr
     if existing is None:
         return False
     names_context = bool(given.context) or "context" in command.empty.get((given.namespace, given.id), ())
-    moves = names_context and given.context != existing.context
+    moves = (names_context and given.context != existing.context) or bool(_removed(state, existing, command))
     if given.parameters and given.parameters != existing.parameters and state.has(levels.LEFT_OUT_STAYS):
         moves = True  # A revert gives the parameters to the driver, together with the secrets.
     if given.mount_options is None or _is_redacted(given.mount_options):
@@ -351,6 +466,9 @@ def _kind(given: tuple[str, str, *_Kind]) -> _Kind:
     access, attachment, namespace, capabilities, request, parameters = given
     modes = volume_rows.Volume("", access_mode=access, attachment_mode=attachment, requested_capabilities=capabilities)
     return namespace, modes_and_capabilities(_plain(modes))[2], request, parameters or NOTHING
+
+
+_shared_topologies = first_seen()
 
 
 def _plugin_of(state: State, volume: volume_rows.Volume) -> Plugin:
@@ -382,7 +500,7 @@ def _new(state: State, given: volume_rows.Volume) -> volume_rows.DatedVolume:
         plugin.id,
         first.access_mode,
         first.attachment_mode,
-        given.topologies or (request.required if request is not None else ()),
+        _shared_topologies(given.topologies) if given.topologies else request.required if request is not None else (),
         given.mount_options and _some(given.mount_options),
         given.secrets or NOTHING,
         parameters,

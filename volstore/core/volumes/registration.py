@@ -7,6 +7,8 @@ from msgspec import field
 from volstore.core.commands import Command
 from volstore.core.volumes import rows as volume_rows
 
+NO_CONTEXT, NO_PARAMETERS = "no-context", "no-parameters"
+
 
 class Registration(Command, frozen=True):
     """The base of the commands that register volumes.
@@ -18,6 +20,9 @@ class Registration(Command, frozen=True):
 
     An existing volume keeps its secrets unless `empty` names them, and its mount options if they are None. Below
     `levels.LEFT_OUT_STAYS` it loses such mount options, and keeps its secrets only with `keep_secrets`.
+
+    Terraform sends an empty context and empty parameters without meaning to remove them. So a request that does mean
+    that has NO_CONTEXT or NO_PARAMETERS in `empty`, which count from `levels.UNUSED_VOLUMES_CHANGE` on.
     """
 
     volumes: tuple[volume_rows.Volume, ...]

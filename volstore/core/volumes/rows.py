@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 from msgspec import field
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from volstore.core.claims.rows import Claim
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
-from volstore.core.store.frozen import Frozen
+from volstore.core.store.frozen import NOTHING, Frozen
 
 ACCESS_MODES = (
     "single-node-reader-only",
@@ -116,6 +116,11 @@ class Volume(Frozen, frozen=True):
     def in_use(self) -> bool:
         return bool(self.read_claims or self.write_claims or self.past_claims)
 
+    @property
+    def meta(self) -> dict[str, str]:
+        """The volume's labels. Only a LabelledVolume has any."""
+        return NOTHING
+
 
 class DatedVolume(Volume, frozen=True):
     """A volume's row from level 3 on, with two dates in nanoseconds since 1970. A date is 0 if it wasn't recorded."""
@@ -138,6 +143,14 @@ class StatedVolume(DatedVolume, frozen=True):
     own_modes: Capability | None = None
     empty: tuple[str, ...] = ()
 
+
+class LabelledVolume(StatedVolume, frozen=True):
+    """A volume's row from level 15 on, with its labels. A stored row has this type only while it has labels."""
+
+    meta: dict[str, str] = field(default_factory=dict)
+
+
+_STATED_FIELDS = len(StatedVolume.__struct_fields__)
 
 KEPT_EMPTY = ("required", "preferred", "mount_flags")
 
@@ -182,7 +195,21 @@ def stated(volume: Volume, top_level: bool, own_modes: Capability | None, empty:
         own_modes,
         empty,
     )
-    return StatedVolume(*fields)
+    row = StatedVolume(*fields)
+    return labelled(row, volume.meta) if volume.meta else row
+
+
+def labelled(volume: Volume, labels: dict[str, str]) -> LabelledVolume:
+    """Return the volume as a LabelledVolume with these labels."""
+    fields: tuple[Any, ...] = astuple(volume)[:_STATED_FIELDS]
+    return replace(LabelledVolume(*fields), meta=labels)
+
+
+def with_labels(row: DatedVolume, labels: dict[str, str]) -> DatedVolume:
+    """Return the row with these labels in place of its own, in the form that is stored."""
+    if labels:
+        return labelled(row, labels)
+    return StatedVolume(*astuple(row)[:_STATED_FIELDS]) if isinstance(row, LabelledVolume) else row
 
 
 def dated(volume: Volume) -> DatedVolume:

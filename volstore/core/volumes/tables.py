@@ -15,9 +15,9 @@ from volstore.core.store.interning import shared
 from volstore.core.store.tables import Sizes, Table, grown
 from volstore.core.store.tombstones import Tombstone, Tombstones
 from volstore.core.volumes.queries import VolumeIndex, VolumeQuery
-from volstore.core.volumes.rows import DatedVolume, Key, StatedVolume, Volume
+from volstore.core.volumes.rows import DatedVolume, Key, LabelledVolume, StatedVolume, Volume
 
-_decode = grown(Volume, DatedVolume, StatedVolume)
+_decode = grown(Volume, DatedVolume, StatedVolume, LabelledVolume)
 
 
 class ChangedRows:

@@ -47,7 +47,7 @@ from volstore.protocol.volume_facts import FACTS
 _SETTABLE = (
     "ID", "Name", "Namespace", "ExternalID", "PluginID", "AccessMode", "AttachmentMode", "Topologies", "MountOptions",
     "Secrets", "Parameters", "Context", "RequestedCapabilities", "RequestedCapacityMin", "RequestedCapacityMax",
-    "Capacity", "CloneID", "SnapshotID", "RequestedTopologies", *(fact.api_name for fact in FACTS),
+    "Capacity", "CloneID", "SnapshotID", "RequestedTopologies", "Meta", *(fact.api_name for fact in FACTS),
 )  # fmt: skip
 _COMPUTED = (
     "Allocations", "ReadAllocs", "WriteAllocs", "ReadClaims", "WriteClaims", "PastClaims", "Schedulable", "Provider",
@@ -56,7 +56,7 @@ _COMPUTED = (
     "CurrentWriters", "Version", "Attachments", "PublishContext", "Number",
 )  # fmt: skip
 _NAMES = {name.lower(): name for name in (*_SETTABLE, *_COMPUTED)}
-_IN_FILES_TOO = frozenset(("id", "name", "namespace", "secrets", "parameters", "context", "topologies"))
+_IN_FILES_TOO = frozenset(("id", "name", "namespace", "secrets", "parameters", "context", "topologies", "meta"))
 _FACTS_IN_FILES = frozenset(fact.name for fact in FACTS)
 _OF_THE_ANSWER = frozenset(("warnings", "index", "nexttoken", "lastcontact", "knownleader"))
 _MODES = ("AccessMode", "AttachmentMode")
@@ -340,6 +340,11 @@ def _drivers_id(group: list[Item]) -> str:
     return text(group).strip()
 
 
+def _labels(group: list[Item]) -> dict[str, str]:
+    """Read labels as they are written, so that a cost centre like 0420 or a version like 1.10 keeps its digits."""
+    return map_of(group[0].name, merged(group), written)
+
+
 def _mount_options(group: list[Item]) -> dict[str, Any]:
     return read_fields(merged(group), _MOUNT_OPTIONS, "mount_options")
 
@@ -417,6 +422,7 @@ VOLUME: Schema = {
     _KEEP: (_KEEP, switch),
     "parameters": ("Parameters", text_map),
     "context": ("Context", text_map),
+    "meta": ("Meta", _labels),
     "topologies": ("Topologies", _old_topologies),
     "topology_request": ("RequestedTopologies", _topology_request),
 }
@@ -442,7 +448,7 @@ _FIELDS = (
     ("plugin_id", "PluginID"), ("snapshot_id", "SnapshotID"), ("clone_id", "CloneID"),
 )  # fmt: skip
 _SIZES = (("capacity", "Capacity"), ("capacity_min", "RequestedCapacityMin"), ("capacity_max", "RequestedCapacityMax"))
-_MAPS = (("parameters", "Parameters"), ("context", "Context"), ("secrets", "Secrets"))
+_MAPS = (("meta", "Meta"), ("parameters", "Parameters"), ("context", "Context"), ("secrets", "Secrets"))
 _UNITS = ("EiB", "PiB", "TiB", "GiB", "MiB", "KiB")
 _INTERPOLATION = re.compile(r"\$(?=\{)")
 

@@ -29,6 +29,7 @@ from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.frozen import NOTHING
+from volstore.core.volumes import labels
 from volstore.core.volumes.commands import RegisterVolumes
 from volstore.core.volumes.merging import put_volume
 from volstore.core.volumes.rows import ACCESS_MODES_TODAY, REDACTED, Topology, TopologyRequest, Volume
@@ -357,6 +358,7 @@ def _register(
     else:
         if state.has(levels.CREATES_IN_HISTORY):
             state.recorder.begin(state.recorder.caller, CREATED)
+        given = labels.given_with(given, rows.full_operation(create).facts)
         volume = put_volume(state, given, RegisterVolumes((), empty={(given.namespace, given.id): create.empty}))
         set_failover(state, volume, create.failover)
     made = rows.Disk(
