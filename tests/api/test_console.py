@@ -60,6 +60,12 @@ async def test_the_page_names_files_that_are_there_and_may_be_kept_for_ever(api:
         assert (status, headers["Cache-Control"]) == (200, "public, max-age=31536000, immutable"), name
 
 
+async def test_the_page_gets_the_members_and_can_ask_for_them_again(api: Api) -> None:
+    ((name, address),) = api.registry.cluster().addresses.items()
+    assert f'data-members="{name}={address}"' in (await api.get("/ui/"))[2]
+    assert (await api.get("/ui/members"))[0::2] == (200, f"{name}={address}")
+
+
 async def test_nothing_but_own_files_may_run(api: Api) -> None:
     _, headers, page = await api.get("/ui/")
     policy = headers["Content-Security-Policy"]

@@ -12,7 +12,9 @@ async def test_the_note_keeps_a_member_that_is_silent_and_drops_one_that_has_lef
     other_servers.write(tmp_path, {"silent": "a:1", "moved": "b:1", "gone": "c:1"})
     disk = RealDisk(tmp_path)
     disk.lock()
-    task = asyncio.create_task(noting.keep_noting(disk, lambda: {"silent": "", "moved": "[::1]:2", "unheard": ""}))
+    others = noting.OtherServers(disk, lambda: {"silent": "", "moved": "[::1]:2", "unheard": ""})
+    assert others.addresses() == {"silent": "a:1", "moved": "[::1]:2"}
+    task = asyncio.create_task(others.keep_noting())
     try:
         await eventually(lambda: "gone" not in other_servers.read(tmp_path))
     finally:

@@ -73,7 +73,7 @@ def test_a_state_that_is_known_is_shown_while_nobody_leads(browser: Browser, nod
     page = at(browser, nodes, nodes[0])
     with killed(*nodes[1:]):
         expect(page.locator(".banner")).to_contain_text("knows of no leader")
-        expect(page.locator(".banner a")).to_have_text(["Open it at s2", "Open it at s3"])
+        expect(page.locator(".banner a")).to_have_count(0)  # Both others are dead.
         page.goto("#/volumes/default/orders-postgres-primary-000")
         expect(page.locator(".claims")).to_contain_text("writes")
     page.context.close()

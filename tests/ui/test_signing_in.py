@@ -14,9 +14,9 @@ from tests.api.login.helpers import CONFIG, OIDC, provider
 from tests.process.agents import agents, leader
 from tests.ui.conftest import run
 from tests.ui.looks import PICTURES, for_everybody
+from tests.ui.outages import READERS, sign_in
 from tests.ui.tabs import Tabs
 
-READERS = 'namespace "default" { policy = "read" }\nplugin { policy = "read" }'
 VOLUME = {
     "ID": "db",
     "PluginID": "p",
@@ -43,6 +43,9 @@ class Guarded:
                 return await response.json(content_type=None)
 
         return run(send)
+
+    def accepts(self, page: Page, secret: str) -> bool:
+        return page.request.get("/v1/acl/token/self", headers={"X-Nomad-Token": secret}).ok
 
 
 @pytest.fixture(scope="module")
@@ -71,9 +74,15 @@ def visitor(visitors: Tabs) -> Iterator[Page]:
         yield page
 
 
-def sign_in(page: Page, secret: str) -> None:
-    page.get_by_label("Token").fill(secret)
-    page.get_by_role("main").get_by_role("button", name="Sign in", exact=True).click()
+def sign_out(page: Page) -> None:
+    page.get_by_role("button", name="Sign out").click()
+    expect(page.get_by_label("Token")).to_be_visible()
+    expect(page.get_by_text("has not removed the token")).to_have_count(0)
+
+
+def kept(page: Page) -> str:
+    expect(page.get_by_role("button", name="Sign out")).to_be_visible()
+    return str(page.evaluate("sessionStorage.getItem('volstore-token')"))
 
 
 def test_a_token_shows_its_part_and_what_it_lacks_in_words_until_it_is_removed(visitor: Page, guarded: Guarded) -> None:
@@ -143,7 +152,10 @@ def test_a_one_time_token_signs_in_and_leaves_the_address(
     visitor.goto(f"{link}{once}")
     expect(visitor.get_by_role("button", name="Sign out")).to_be_visible()
     assert visitor.url == f"{guarded.url}/ui/#/{page}"
-    visitor.get_by_role("button", name="Sign out").click()
+    secret = kept(visitor)
+    visitor.reload()  # The tab must remember that the console has made this token.
+    sign_out(visitor)
+    assert (guarded.accepts(visitor, secret), guarded.accepts(visitor, guarded.token)) == (False, True)
     expect(visitor.get_by_label("Token")).to_be_visible()
     assert visitor.evaluate("sessionStorage.length") == 0
 
@@ -169,12 +181,46 @@ def test_an_identity_provider_signs_in_and_so_does_what_it_signed(
     visitor.locator("input[name=sub]").press("Enter")
     expect(visitor.get_by_role("heading", level=1)).to_contain_text("db")
     assert visitor.url == f"{back}#/volumes/default/db"
-    visitor.get_by_role("button", name="Sign out").click()
+    secret = kept(visitor)
+    sign_out(visitor)
+    assert not guarded.accepts(visitor, secret)
     sign_in(visitor, "aaaa.bbbb.cccc")
     expect(visitor.get_by_role("alert")).to_contain_text("unable to validate provided token")
     visitor.goto("?state=x&code=y#/volumes")
     expect(visitor.get_by_role("alert")).to_contain_text("This tab has not begun to log in")
     assert "code" not in visitor.url
+
+
+def test_a_pasted_token_outlasts_the_sign_out_even_if_it_is_a_session(visitor: Page, guarded: Guarded) -> None:
+    once = guarded.put("acl/token/onetime")["OneTimeToken"]["OneTimeSecretID"]
+    secret = guarded.put("acl/token/onetime/exchange", {"OneTimeSecretID": once})["Token"]["SecretID"]
+    visitor.goto("#/volumes")
+    for pasted, problem in ((f"“{secret}”", "no character such as “"), ("  ", "Paste the SecretID")):
+        sign_in(visitor, pasted)
+        expect(visitor.get_by_role("alert")).to_contain_text(problem)
+        expect(visitor.get_by_role("button", name="Sign out")).to_have_count(0)
+    sign_in(visitor, f" {secret} ")
+    sign_out(visitor)
+    assert guarded.accepts(visitor, secret)
+
+
+def test_a_link_signs_in_an_open_tab_and_the_sign_out_reaches_its_copy(visitor: Page, guarded: Guarded) -> None:
+    once = guarded.put("acl/token/onetime")["OneTimeToken"]["OneTimeSecretID"]
+    visitor.goto("#/nodes")
+    expect(visitor.get_by_label("Token")).to_be_visible()
+    visitor.route("**/onetime/exchange", lambda route: None)
+    visitor.goto(f"#once={once}/volumes")
+    expect(visitor.get_by_role("main")).to_contain_text("Signing in…")
+    assert once not in visitor.content() + visitor.url
+    visitor.unroute("**/onetime/exchange")  # This lets the held request go.
+    expect(visitor.locator("tbody")).to_contain_text("db")
+    copy = visitor.context.new_page()
+    copy.goto("#/volumes")
+    copy.evaluate("kept => Object.assign(sessionStorage, kept)", visitor.evaluate("({...sessionStorage})"))
+    copy.reload()
+    expect(copy.locator("tbody")).to_contain_text("db")
+    sign_out(visitor)
+    expect(copy.get_by_role("alert")).to_contain_text("you signed out in another tab")
 
 
 def test_a_link_replaces_nobody_who_is_signed_in(visitor: Page, guarded: Guarded) -> None:
@@ -200,7 +246,7 @@ def test_events_are_for_the_eyes_of_the_token_that_saw_them(visitor: Page, guard
     expect(events.first).to_contain_text("secret-plans")
     made = guarded.put("acl/token", {"Name": "looker", "Type": "client", "Policies": ["readers"]})
     short = guarded.put("acl/token", {"Name": "brief", "Type": "management"})
-    visitor.get_by_role("button", name="Sign out").click()
+    sign_out(visitor)
     sign_in(visitor, short["SecretID"])
     expect(visitor.locator(".events")).to_contain_text("secret-plans")
     guarded.put(f"acl/token/{short['AccessorID']}", method="DELETE")

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import gzip
 import hashlib
-from collections.abc import Iterable
 from dataclasses import replace
 from functools import cache
 from html import escape
@@ -31,17 +30,18 @@ _PAGE = "index.html"
 _FOLDER = "FILES/"
 """In the page, this placeholder stands for the name of that folder."""
 _ACCESS, _MEMBERS = "ACCESS", "MEMBERS"
-_WORKER = "stream.js"
-_NO_MODULES = {_WORKER, "theme.js"}
+_NO_MODULES = {"stream.js", "theme.js"}
 """The page's modules don't import these scripts, so they aren't preloaded."""
 _PRELOADED = "<!-- modules -->"
 """At this place, the page lists all modules, so that a browser fetches them in parallel."""
 _OF_NOMAD = {"allocations": "allocations", "clients": "nodes", "jobs": "", "servers": ""}
 """The `nomad` command line prints links to pages of Nomad's console. This maps each such page to the same page of
 ours."""
+# `connect-src` names no hosts. A page's policy is fixed when the page is loaded, while members come and move, and a
+# policy can't name an IPv6 address. Only the console's own scripts run, and they ask only the members (ui/api.js).
 _HEADERS = {
     "Content-Security-Policy": (
-        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src http: https:; "
         "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
         "require-trusted-types-for 'script'; trusted-types volstore"
     ),
@@ -99,18 +99,13 @@ def _page(call: http.Call) -> http.Reply:
     also gets the members' addresses, so that it can switch to another member when this one is down."""
     if once := _signing_in(call):
         return http.Reply(status=307, headers={"Location": f"./{once}"})
-    servers = [server for server in call.service.registry.cluster().servers if server.http_address]
     page = _files().page.replace(_ACCESS, "closed" if call.service.settings.acl_enabled else "open")
-    page = page.replace(_MEMBERS, escape(" ".join(f"{server.name}={server.http_address}" for server in servers)))
-    return _reaching(_reply(_file(_PAGE, page.encode()), "no-cache"), servers)
+    return _reply(_file(_PAGE, page.replace(_MEMBERS, escape(_members(call))).encode()), "no-cache")
 
 
-def _reaching(reply: http.Reply, servers: Iterable[http.ServerView]) -> http.Reply:
-    """Widen the reply's security policy, so that its code may send requests to all members."""
-    members = " ".join(server.http_address for server in servers if server.http_address)
-    policy = _HEADERS["Content-Security-Policy"].replace("connect-src 'self'", f"connect-src 'self' {members}".rstrip())
-    reply.headers = {**reply.headers, "Content-Security-Policy": policy}
-    return reply
+def _members(call: http.Call) -> str:
+    """List the members, including those that are down, as `NAME=HOST:PORT` with spaces between them."""
+    return " ".join(f"{name}={address}" for name, address in sorted(call.service.registry.cluster().addresses.items()))
 
 
 def _one_file(call: http.Call) -> http.Reply:
@@ -121,9 +116,6 @@ def _one_file(call: http.Call) -> http.Reply:
     file = files.by_path.get("/".join(path)) if folder == files.folder else None
     if file is None:
         raise ApiError(404, "this file is not of this server's build: load the page again")
-    # A worker doesn't share the page's security policy, so it gets its own, which depends on the members.
-    if path == [_WORKER]:
-        return _reaching(_reply(file, "no-cache"), call.service.registry.cluster().servers)
     return _reply(file, "public, max-age=31536000, immutable")
 
 
@@ -149,6 +141,13 @@ def _signing_in(call: http.Call) -> str:
 
 _PAGE_ITSELF = http.Local(
     route="GET /ui/", name="console", need=http.nothing, summary="The web console", any_query=True, reply=_page
+)
+_PRESENT_MEMBERS = http.Local(
+    route="GET /ui/members",
+    name="consoleMembers",
+    need=http.nothing,
+    summary="The members to which an open page may switch",
+    reply=lambda call: http.Reply(text=_members(call)),
 )
 _FILE = http.Local(
     route="GET /ui/{id}/{id}",
@@ -177,6 +176,7 @@ CONSOLE = http.routes_of(
         _REDIRECT,
         replace(_REDIRECT, route="GET /ui"),
         _PAGE_ITSELF,
+        _PRESENT_MEMBERS,
         _LINK,
         _FILE,
         replace(_FILE, route="GET /ui/{id}/{id}/{id}"),

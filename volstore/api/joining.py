@@ -407,7 +407,7 @@ def _accessor(role: str, name: str) -> str:
 def _servers(call: http.Call) -> list[str]:
     """List the members' HTTP addresses, beginning with the members that answer."""
     view = call.service.registry.cluster()
-    found = (*(server.http_address for server in view.servers), *sorted(view.seen_at))
+    found = (*(server.http_address for server in view.servers), *sorted(view.addresses.values()))
     return [address for address in dict.fromkeys(found) if address]
 
 

@@ -1,6 +1,7 @@
 """The file in which a server notes the HTTP addresses of its cluster's other servers.
 
 Commands on the server's host read the file, because they need those addresses just when that server can't be asked.
+The server reads it at its start, so that it still knows the consoles of members that are down.
 Each line has a server's name and its HOST:PORT.
 """
 

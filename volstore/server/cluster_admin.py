@@ -477,8 +477,9 @@ class LogAdmin:
         return any((member.name, member.address, member.incarnation, member.voter) == mine for member in members)
 
 
-def cluster_view(config: AgentConfig, status: Status, fsm_index: int) -> ClusterView:
-    """Return the cluster as this server sees it. `fsm_index` is the index of this server's state machine."""
+def cluster_view(config: AgentConfig, status: Status, fsm_index: int, others: Mapping[str, str]) -> ClusterView:
+    """Return the cluster as this server sees it. `fsm_index` is the index of this server's state machine, and
+    `others` has the other members' HTTP addresses."""
     servers = tuple(_server_view(member, status.leader) for member in status.members)
     raft = {
         "applied_index": status.applied_index,
@@ -496,8 +497,8 @@ def cluster_view(config: AgentConfig, status: Status, fsm_index: int) -> Cluster
         "volstore": {"known_leader": str(status.leader is not None).lower(), "server": "true"},
     }
     leader = next((server for server in servers if server.leader), None)
-    seen_at = frozenset(member.last_meta.get("http", "") for member in status.members)
-    return ClusterView(config.name, config.region, config.datacenter, leader, servers, figures, seen_at)
+    addresses = {config.name: config.http_advertise, **others}
+    return ClusterView(config.name, config.region, config.datacenter, leader, servers, figures, addresses)
 
 
 def _peer(status: MemberStatus, leader: str | None) -> PeerView:

@@ -6,6 +6,7 @@
  */
 
 const KEPT = 'volstore-token'
+const MADE = 'volstore-token-is-made'
 const AGAIN = 1000
 /** Milliseconds until the event stream's script is requested again. */
 
@@ -27,7 +28,12 @@ export class Refused extends Error {
 /** No answer came. */
 export class Unreachable extends Error {}
 
+/** Whether a later attempt may succeed. @param {unknown} error */
+export const passes = (error) => error instanceof Unreachable || (error instanceof Refused && error.passes)
+
 let token = sessionStorage.getItem(KEPT) ?? ''
+/** Whether the console has had the token made for itself, instead of getting it from the user. */
+let made = sessionStorage.getItem(MADE) !== null
 let tokens = 0
 
 export const signedIn = () => token !== ''
@@ -35,45 +41,106 @@ export const signedIn = () => token !== ''
 /** Changes with each token, so that a page never shows one token's data to the next. */
 export const session = () => tokens
 
-/** @param {string} secret @param {boolean} keep */
-export function signIn(secret, keep) {
-  token = secret.trim()
+/**
+ * Use this token from now on. Returns the previous token if the console has made that one, and otherwise ''.
+ * @param {string} secret @param {{keep?: boolean, isMade?: boolean}} [how]
+ */
+export function useToken(secret, { keep = false, isMade = false } = {}) {
+  const previous = made ? token : ''
+  ;[token, made] = [secret, isMade]
   tokens += 1
-  sessionStorage.removeItem(KEPT)
-  if (keep && token) sessionStorage.setItem(KEPT, token)
+  for (const name of [KEPT, MADE]) sessionStorage.removeItem(name)
+  if (keep) sessionStorage.setItem(KEPT, token)
+  if (keep && made) sessionStorage.setItem(MADE, '')
   from = undefined
   join()
-}
-
-export function signOut() {
-  signIn('', false)
+  return previous
 }
 
 const home = new URL('../v1/', document.baseURI).href
+
+/** The API's address at a member, or at the server that served the page. @param {string} host */
+export const baseOf = (host) => (host === location.host ? home : `${location.protocol}//${host}/v1/`)
+
 /** The API's address: the server that served the page, until that fails. */
 let base = home
-/** Ends the reads that wait for a member that the page has left: a silent one never answers. */
-let leaving = new AbortController()
+/** Its abort sends the waiting reads again, because they would now go elsewhere or allow an old state. */
+let rereading = new AbortController()
+/** Its abort lets the waiting requests fail. */
+let patience = new AbortController()
+
+function readAgain() {
+  rereading.abort()
+  rereading = new AbortController()
+}
 
 /** Use another member. @param {string} host */
 export function moveTo(host) {
-  const next = host === location.host ? home : `${location.protocol}//${host}/v1/`
-  if (next === base) return
-  base = next
-  leaving.abort()
-  leaving = new AbortController()
+  if (baseOf(host) === base) return
+  base = baseOf(host)
+  readAgain()
   join()
+}
+
+/** Stop waiting for the requests that were sent so far: a silent server neither answers nor closes a connection. */
+export function giveUp() {
+  patience.abort()
+  patience = new AbortController()
+  port.postMessage({ token, base, index: from, anew: true })
 }
 
 /**
  * When the last answer came, and since when none comes (0: they come), in milliseconds since 1970. `led`: whether the
- * cluster has a leader, as far as is known; without one, stale reads are sent.
+ * cluster has a leader, as far as is known; without one, stale reads are sent. `proxied`: a proxy has answered since
+ * the last server did.
  */
-export const contact = { last: Date.now(), lostSince: 0, led: true }
+export const contact = { last: Date.now(), lostSince: 0, led: true, proxied: false }
+
+/** @param {boolean} led */
+export function noteLeader(led) {
+  const isLost = contact.led && !led
+  contact.led = led
+  if (isLost) readAgain()
+}
 
 /**
+ * Send a request with a token. Throws an error if no server answers.
+ * @param {string | URL} url @param {string} secret @param {RequestInit} init
+ */
+async function send(url, secret, init) {
+  const headers = new Headers(secret ? { 'X-Nomad-Token': secret } : {})
+  if (init.body !== undefined) headers.set('Content-Type', 'application/json')
+  const response = await fetch(url, { ...init, headers, cache: 'no-store', credentials: 'omit' })
+  const text = await response.text()
+  // A server always gives its reason in plain text. A proxy that has no server sends a page of HTML, or nothing.
+  const isPlain = text !== '' && response.headers.get('Content-Type')?.startsWith('text/plain')
+  if (response.status >= 502 && !isPlain) {
+    contact.proxied = true
+    throw new Unreachable()
+  }
+  return { response, text }
+}
+
+/**
+ * Whether the server at `host` knows a leader. Every user may ask that, and a server answers at once. Throws an error
+ * if it doesn't answer.
+ * @param {string} host @param {AbortSignal} signal
+ */
+export async function isLed(host, signal) {
+  const { response } = await send(`${baseOf(host)}status/leader`, token, { signal })
+  return response.status !== 503
+}
+
+/** The members as the server in use lists them; '' if it doesn't. @param {AbortSignal} signal */
+export async function listMembers(signal) {
+  const { value } = await attempt(send(`${base}../ui/members`, token, { signal }))
+  return value?.response.ok ? value.text : ''
+}
+
+/**
+ * `secret`: a token to send instead of the present one.
  * @typedef {{method?: string, query?: Record<string, string | number | boolean | undefined>, body?: unknown,
- *   signal?: AbortSignal}} Options
+ *   signal?: AbortSignal, secret?: string}} Options
  */
 
 /**
@@ -81,46 +148,38 @@ export const contact = { last: Date.now(), lostSince: 0, led: true }
  * Throws Refused and Unreachable; the signal's reason when it was aborted.
  * @param {string} path @param {Options} [options] @returns {Promise<{value: any, next: string}>}
  */
-export async function ask(path, { method = 'GET', query = {}, body, signal } = {}) {
-  const url = new URL(path, base)
+export async function ask(path, options = {}) {
+  const { method = 'GET', query = {}, body, signal, secret = token } = options
+  const url = new URL(base + path) // So no path can lead the token to another host.
   for (const [name, value] of Object.entries(query)) {
     if (value !== undefined && value !== '' && value !== false) url.searchParams.set(name, String(value))
   }
   const reads = method === 'GET'
   const stale = reads && !contact.led
   if (stale) url.searchParams.set('stale', 'true')
-  /** @type {Record<string, string>} */
-  const headers = token ? { 'X-Nomad-Token': token } : {}
-  if (body !== undefined) headers['Content-Type'] = 'application/json'
-  let response, text
-  try {
-    const content = body === undefined ? undefined : typeof body === 'string' ? body : JSON.stringify(body)
-    const ends = reads ? AbortSignal.any([leaving.signal, signal ?? leaving.signal]) : signal
-    response = await fetch(url, {
-      method,
-      headers,
-      body: content,
-      signal: ends,
-      cache: 'no-store',
-      credentials: 'omit',
-    })
-    text = await response.text()
-  } catch (error) {
+  const again = reads ? rereading.signal : undefined
+  const ends = AbortSignal.any([patience.signal, again, signal].filter((one) => one !== undefined))
+  const content = body === undefined || typeof body === 'string' ? body : JSON.stringify(body)
+  const { value: answer, error } = await attempt(send(url, secret, { method, body: content, signal: ends }))
+  if (!answer) {
     if (signal?.aborted) throw signal.reason
-    contact.lostSince ||= Date.now()
+    if (again?.aborted) return ask(path, options)
+    if (url.href.startsWith(base)) contact.lostSince ||= Date.now()
+    const who = error instanceof Unreachable ? `No server answers behind ${url.host}.` : `${url.host} does not answer.`
     const writes = method === 'PUT' || method === 'DELETE'
-    const doubt = writes ? ' It may have been done all the same: look before you try again.' : ''
-    throw new Unreachable(`${url.host} does not answer.${doubt}`)
+    throw new Unreachable(writes ? `${who} It may have been done all the same: look before you try again.` : who)
   }
-  contact.last = Date.now()
-  contact.lostSince = 0
+  const { response, text } = answer
+  noteAnswer()
   if (reads && !stale && response.headers.get('X-Volstore-Reason') === 'no-leader') {
-    contact.led = false
-    return ask(path, { query, signal })
+    noteLeader(false)
+    return ask(path, options)
   }
   if (!response.ok) throw new Refused(response.status, text, response.headers.get('X-Volstore-Reason') ?? '')
   return { value: text ? JSON.parse(text) : null, next: response.headers.get('X-Nomad-NextToken') ?? '' }
 }
+
+export const noteAnswer = () => Object.assign(contact, { last: Date.now(), lostSince: 0, proxied: false })
 
 /** @param {string} path @param {Options['query']} [query] @param {AbortSignal} [signal] @returns {Promise<any>} */
 export const get = async (path, query, signal) => (await ask(path, { query, signal })).value
@@ -139,7 +198,7 @@ export async function attempt(promise) {
 
 export const segment = encodeURIComponent
 
-/** @typedef {import('./answers.js').ServerStatus} Member */
+/** @typedef {{led: boolean, node?: import('./answers.js').ServerStatus}} ClusterState */
 /** @typedef {{events?: any[], whole?: boolean, lost?: string, refused?: boolean}} StreamMessage */
 
 const file = new URL('stream.js', import.meta.url).href
@@ -162,17 +221,20 @@ export function watchVolumes(listener) {
   join()
 }
 
-/** @type {(node: Member) => void} */
+/** @type {(state: ClusterState) => void} */
 let passed = () => {}
 
-/** Request the cluster's state, for the other tabs too. @param {AbortSignal} signal @returns {Promise<Member>} */
-export async function askForAll(signal) {
-  const seen = { token, base, node: await get('operator/node', {}, signal) }
+/** Request the cluster's state, for the other tabs too. @param {() => Promise<ClusterState>} request */
+export async function askForAll(request) {
+  const seen = { token, base, state: await request() }
   port.postMessage(seen)
-  return seen.node
+  return seen.state
 }
 
-/** The state that another tab gets within a time. @param {number} milliseconds @returns {Promise<Member | undefined>} */
+/**
+ * The state that another tab gets within a time.
+ * @param {number} milliseconds @returns {Promise<ClusterState | undefined>}
+ */
 export const fromOtherTab = (milliseconds) =>
   new Promise((done) => {
     passed = done
@@ -199,8 +261,8 @@ function connected() {
   const mine = worker.port ?? worker
   mine.onmessage = ({ data }) => {
     if (data.changed) changed()
-    else if (!data.node) tell(data)
-    else if (data.token === token && data.base === base) passed(data.node)
+    else if (!data.state) tell(data)
+    else if (data.token === token && data.base === base) passed(data.state)
   }
   worker.onerror = () => {
     tell({ lost: `${location.host} did not send the stream's script.` })

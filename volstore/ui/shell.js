@@ -13,7 +13,7 @@ import { icon } from './icons.js'
 import { clusterStrip, lostContact, watchCluster } from './parts/cluster.js'
 import { palette } from './parts/palette.js'
 import { failure, head, linkButton } from './parts/pieces.js'
-import { access, account, learnAccess, notice, signedOutBy, signInPage } from './parts/session.js'
+import { access, account, isSignInLink, learnAccess, notice, signedOutBy, signInPage } from './parts/session.js'
 import { at, begin, draw, follow, places, presentPage, show, shown } from './showing.js'
 import { visible } from './words.js'
 
@@ -24,19 +24,18 @@ let menuOpen = false
 /** @param {Place[]} given */
 export async function open(given) {
   begin(given, { draw: () => patch(root, frame()), failed: signedOutBy })
-  draw()
+  learnAccess()
   addEventListener('keydown', keys)
   addEventListener('hashchange', ({ oldURL }) => {
     menuOpen = access.asking = false
+    if (isSignInLink()) return learnAccess()
     show()
     if (samePlace(read(new URL(oldURL).hash), read(location.hash))) return
     document.querySelector('main')?.focus({ preventScroll: true })
     scrollTo(0, 0)
   })
-  await learnAccess()
   watchCluster(follow)
   watchVolumes(() => follow({ changed: true, reworded: false }))
-  show()
 }
 
 /**
@@ -119,6 +118,7 @@ function navigation(place) {
 
 /** @param {Page | undefined} page */
 function content(page) {
+  if (access.busy) return loading(access.busy)
   if (needsSignIn()) return signInPage()
   if (!page) return instead(head('There is no such page', location.hash, linkButton('To the overview', to([]))))
   if (shown.data !== undefined) {
@@ -126,8 +126,10 @@ function content(page) {
     return h('div', { class: 'page', key: at.path.join('/') }, problem, page.draw(shown.data, at))
   }
   if (shown.error) return instead(up(at), head(titleOf(page), ''), failure(shown.error))
-  return h('div', { class: 'loading', 'aria-busy': 'true' }, 'Loading…')
+  return loading('Loading…')
 }
+
+const loading = (/** @type {string} */ text) => h('div', { class: 'loading', 'aria-busy': 'true' }, text)
 
 /** @param {Page} page */
 const titleOf = ({ title }) => (typeof title === 'string' ? title : title(at))

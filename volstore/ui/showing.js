@@ -17,7 +17,7 @@
  */
 
 import { read } from './address.js'
-import { Refused } from './api.js'
+import { Refused, session } from './api.js'
 
 /** Between two loads, a page rests this many times as long as its last load took. That limits its cost to a server. */
 const REST = 10
@@ -87,12 +87,15 @@ export function show() {
   running = new AbortController()
   loading = false
   at = read(location.hash)
-  const of = at.path.join('/')
+  const of = view()
   if (shown.of !== of) shown = { of }
   const loads = load(running.signal) // first, so that the server works while the page is drawn
   draw()
   return loads
 }
+
+/** What `shown` belongs to. It includes the session, so that nobody sees the data of the previous token. */
+const view = () => `${session()} ${at.path.join('/')}`
 
 /** @param {AbortSignal} signal */
 async function load(signal) {
@@ -102,7 +105,7 @@ async function load(signal) {
   loading = true
   stale = false
   const begun = performance.now()
-  const of = at.path.join('/')
+  const of = view()
   try {
     const data = await page.load(at, signal)
     if (!signal.aborted) shown = { of, data }

@@ -4,8 +4,8 @@
  *
  * A tab sends `{token, base}` and gets `{changed}` from a blocking query, which costs a busy server less than events
  * do. Once a tab adds `index`, the stream replaces the query, and tabs also get `{events}` (`whole`: all kept ones) and
- * `{lost, refused}`. A tab sends `{leave: true}` when it closes. Its `{node}`, the cluster's state, goes on to the other
- * tabs with its token.
+ * `{lost, refused}`. A tab sends `{leave: true}` when it closes. It adds `anew` if the server has fallen silent, so
+ * that the request is sent again. Its `{state}`, the cluster's state, goes on to the other tabs with its token.
  *
  * @typedef {{token: string, base: string, ports: Set<MessagePort>, kept: any[], index?: number,
  *   request?: AbortController}} Stream
@@ -33,9 +33,9 @@ const streams = new Map()
 
 /** @param {MessagePort} port */
 const serve = (port) =>
-  (port.onmessage = ({ data }) => (data.leave ? leave(port) : (data.node ? pass : join)(port, data)))
+  (port.onmessage = ({ data }) => (data.leave ? leave(port) : (data.state ? pass : join)(port, data)))
 
-/** @param {MessagePort} port @param {{token: string, base: string, node: object}} seen */
+/** @param {MessagePort} port @param {{token: string, base: string, state: object}} seen */
 function pass(port, seen) {
   for (const other of streams.get(seen.token)?.ports ?? []) if (other !== port) other.postMessage(seen)
 }
@@ -43,14 +43,14 @@ function pass(port, seen) {
 addEventListener('connect', (event) => serve(/** @type {MessageEvent} */ (event).ports[0]))
 serve(/** @type {any} */ (self)) // as the worker of one tab
 
-/** @param {MessagePort} port @param {{token: string, base: string, index?: number}} wanted */
-function join(port, { token, base, index }) {
+/** @param {MessagePort} port @param {{token: string, base: string, index?: number, anew?: boolean}} wanted */
+function join(port, { token, base, index, anew }) {
   leave(port, token)
   const stream = streams.get(token) ?? { token, base: '', ports: new Set(), kept: [] }
   streams.set(token, stream)
   const begins = index !== undefined && stream.index === undefined
   if (begins) stream.index = Math.max(index - KEPT, 0)
-  if (begins || stream.base !== base) {
+  if (begins || anew || stream.base !== base) {
     stream.base = base
     stream.request?.abort()
     stream.request = new AbortController()
@@ -90,13 +90,18 @@ async function follow(stream, signal) {
         credentials: 'omit',
         cache: 'no-store',
       })
-      if (response.status === 403 && !blocks && topics < TOPICS.length - 1) {
-        topics += 1
-        continue
+      if (!response.ok || !response.body) {
+        const isPlain = response.headers.get('Content-Type')?.startsWith('text/plain') // A proxy sends HTML.
+        const text = (isPlain && (await response.text())) || `The server answered ${response.status}.`
+        // A server that has just started may not know the token yet, which says nothing about the token's rights.
+        const isDenied = response.status === 403 && text !== 'ACL token not found'
+        if (isDenied && !blocks && topics < TOPICS.length - 1) {
+          topics += 1
+          continue
+        }
+        if (isDenied) pause = REFUSED
+        throw new Error(text)
       }
-      if (response.status === 403) pause = REFUSED
-      if (!response.ok || !response.body)
-        throw new Error((await response.text()) || `The server answered ${response.status}.`)
       if (blocks) {
         await response.text()
         const now = response.headers.get('X-Nomad-Index') ?? seen

@@ -21,7 +21,7 @@ from tests.http.routes import API
 from volstore.api.operator.cluster import metrics_route
 from volstore.api.operator.endpoints import operator_routes
 from volstore.api.unsupported import EMPTY_LISTS
-from volstore.core.acl.commands import OfferSession, PutAclPolicy, PutAclRole
+from volstore.core.acl.commands import OfferSession, OpenSession, PutAclPolicy, PutAclRole
 from volstore.core.acl.methods import PutAuthMethod, PutBindingRule
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import MethodConfig
@@ -277,6 +277,10 @@ async def test_every_operation_of_access_control_answers_as_documented(api: Api)
             path += "?capability=node:read" if endpoint.name == "whyAllowed" else ""
             if endpoint.name == "exchangeOneTimeToken":
                 api.registry.apply(OfferSession("accessor-of-11111111", sha256(b"once").digest()))
+            if endpoint.name == "endSession":
+                api.registry.apply(OfferSession("accessor-of-11111111", b"offer"))
+                api.registry.apply(OpenSession(b"offer", "session", sha256(b"session").digest(), 3600 * 10**9))
+                options = with_token("session")
             async with api.request(method, path, json=bodies.get(endpoint.name), **options) as response:
                 text = await response.text()
                 if endpoint.name == "bootstrapAcl" and method == "POST":

@@ -232,6 +232,15 @@ async def test_a_one_time_token_opens_one_session_which_ends_with_its_token(api:
     assert (await api.get("/v1/volume/csi/of-default", **own))[0] == 403
 
 
+async def test_a_session_may_end_itself_and_its_token_may_not(api: Api) -> None:
+    secret = client(api, 9, 'namespace "default" { policy = "read" }')
+    ended, other = [(await open_session(api, secret))[1]["Token"]["SecretID"] for _ in range(2)]
+    for token, status in ((ended, 200), (ended, 403), (secret, 403), (MANAGEMENT, 403)):
+        assert (await api.do("DELETE", "/v1/acl/token/self", **with_token(token)))[0] == status
+    for token, status in ((ended, 403), (other, 200), (secret, 200), (MANAGEMENT, 200)):
+        assert (await api.get("/v1/acl/token/self", **with_token(token)))[0] == status
+
+
 async def test_nobody_without_a_token_gets_a_one_time_token(api: Api) -> None:
     index = api.registry.state.index
     assert (await api.do("POST", "/v1/acl/token/onetime"))[0::2] == DENIED

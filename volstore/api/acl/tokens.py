@@ -460,6 +460,24 @@ async def _exchange(call: http.Call) -> http.Reply:
     )
 
 
+async def _end_session(call: http.Call) -> http.Reply:
+    """Remove the caller's token if a one-time token or a login has made it. No other token may remove itself, because
+    several programs may share such a token, and only an operator could replace it."""
+    http.must_be_on(call)
+    token = call.caller.rights(call.service.registry.state).token
+    if not isinstance(token, GrantedToken) or not (token.parent or token.subject):
+        raise http.Denied(*PERMISSION_DENIED)
+    done = await http.commit(http.as_cluster(call), acl_commands.DeleteAclToken(token.accessor_id))
+    return done.reply(index_only=True)
+
+
+END = http.Write(
+    route="DELETE /v1/acl/token/self",
+    name="endSession",
+    denial="the token of a session or of a login",
+    summary="Sign out: remove the caller's own token, if a one-time token or a login has made it",
+    reply=_end_session,
+)
 OFFER = http.Write(
     route="PUT /v1/acl/token/onetime",
     name="makeOneTimeToken",

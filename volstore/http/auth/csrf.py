@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from urllib.parse import urlsplit
 
+from volstore.common.text import host_and_port
 from volstore.core.acl.tables import ANONYMOUS, Access
 from volstore.core.store.errors import ApiError
 from volstore.http.server.registry import ClusterView
@@ -107,10 +108,24 @@ _SHARED = {
 }
 
 
-def shared_with(origin: str, cluster: ClusterView) -> dict[str, str]:
-    """The headers that allow a page at `origin` (`http://HOST:PORT`) to read an answer; none unless a member serves the
-    page."""
-    address = origin.partition("://")[2]
-    if address and address in cluster.seen_at:
-        return {**_SHARED, "Access-Control-Allow-Origin": origin}
+_PORTS = {"http": 80, "https": 443}
+_LOCALHOST = ("127.0.0.1", "::1")
+
+
+def shared_with(origin: str, cluster: ClusterView, names: frozenset[str]) -> dict[str, str]:
+    """The headers that allow a page at `origin` (`http://HOST:PORT`) to read an answer; none unless the page is a
+    member's.
+
+    That depends on who is a member, and never on who is up. A page is a member's if it has the member's port, and
+    either the member's host or one of `names`, because several servers may share a name.
+    """
+    try:
+        page = urlsplit(origin)
+        page_host, page_port = page.hostname, page.port or _PORTS.get(page.scheme)
+    except ValueError:
+        return {}
+    for host, port in map(host_and_port, cluster.addresses.values()):
+        is_its_host = page_host == host.lower() or (page_host == "localhost" and host in _LOCALHOST)
+        if page_port == port and (is_its_host or page_host in names):
+            return {**_SHARED, "Access-Control-Allow-Origin": origin}
     return {}

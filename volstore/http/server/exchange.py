@@ -74,7 +74,7 @@ class Exchange:
         given, origin = request.headers.get("X-Request-Id", ""), request.headers.get("Origin")
         self._has_given_id = bool(given and _SANE_REQUEST_ID.fullmatch(given))
         self._id = given if self._has_given_id else f"{_RUN}-{next(_numbers)}"
-        self._cors_headers = shared_with(origin, service.registry.cluster()) if origin else None
+        self._cors_headers = shared_with(origin, service.registry.cluster(), service.settings.names) if origin else None
         self._audited = NOT_AUDITED
         if audit is not None:
             self._audited = AuditedRequest(audit, self._id, request.method, request.remote or "")

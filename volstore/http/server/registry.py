@@ -58,8 +58,9 @@ class ServerView:
 
 @dataclass(frozen=True, slots=True)
 class ClusterView:
-    """The cluster as this server sees it now. `stats` has the figures for /v1/agent/self, as strings. `seen_at` has the
-    HTTP addresses of all members, including absent ones."""
+    """The cluster as this server sees it now. `stats` has the figures for /v1/agent/self, as strings. `addresses` has
+    the last known HTTP address of each member by its name, even if the member has been away since this server's start.
+    """
 
     name: str
     region: str
@@ -67,7 +68,7 @@ class ClusterView:
     leader: ServerView | None
     servers: tuple[ServerView, ...]
     stats: dict[str, dict[str, str]]
-    seen_at: frozenset[str] = frozenset()
+    addresses: dict[str, str]
 
 
 class Heard(Struct, frozen=True, array_like=True):

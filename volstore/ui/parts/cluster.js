@@ -2,10 +2,14 @@
  * The cluster's state on every page, as its server sees it: the leader, and members that are behind or down.
  *
  * One visible tab requests it twice a second for all, which is cheaper than reading a volume. Its index shows
- * whether the page must be loaded again.
+ * whether the page must be loaded again. A token that may not see the members learns only whether there is a leader.
+ *
+ * The page uses the server that it came from while that server knows a leader. Otherwise it asks all members at once,
+ * and uses one that knows a leader, or at least one that answers.
  */
 
-import { askForAll, contact, fromOtherTab, moveTo, Refused } from '../api.js'
+import * as api from '../api.js'
+import { contact } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { counted, duration } from '../words.js'
@@ -20,30 +24,34 @@ const YIELD = 120
 const LATE = 300
 /** The asked member counts as silent if its state takes so many milliseconds longer than the last one did. */
 const CUT_OFF = 1000
+/** Milliseconds without an answer until the page says so. */
+const PATIENCE = 3000
+/** Milliseconds until a silent server is given up. */
 const SOON = 200
-/** Milliseconds without an answer until another member is asked. */
+/** Milliseconds until the next request after one that has failed. */
 const EVERY_WITHOUT_INDEX = 5000
 /** Milliseconds between two loads if the token may not see the index. */
-const LEADERLESS = 5000
-/** Milliseconds without a leader until others are asked. */
-const AWAY = 5000
-/** Milliseconds between two tries to go back to the server that the page came from. */
+const DENIED = 30_000
+/** Milliseconds until such a token asks again: it may get the right later. */
+const LOOK_AROUND = 5000
+/** Milliseconds between two looks for new members, and for a better server than the one in use. */
 const FAR_BEHIND = 1000
 /** Log entries. */
 
 /** @type {Member | undefined} */
 let own
-/** The members' HTTP addresses by name, with those that are down: the page supplies them until a server does. */
-const members = new Map(
-  (document.documentElement.dataset.members ?? '')
-    .split(' ')
-    .filter(Boolean)
-    .map((pair) => /** @type {[string, string]} */ (pair.split('='))),
-)
+/** @param {string} list `NAME=HOST:PORT` for each member. */
+const parsed = (list) => new Map([...list.matchAll(/(\S+)=(\S+)/g)].map(([, name = '', host = '']) => [name, host]))
+/** The members' HTTP addresses by name, with those that are down. */
+let members = parsed(document.documentElement.dataset.members ?? '')
+/** The names and addresses of the other members that were up at the last look. @type {[string, string][]} */
+let living = []
 /** The member that is asked. */
 let asked = location.host
 let index = -1
 let silent = false
+/** Whether a session may see the members. A denial holds until `until`. */
+let sight = { session: -1, allowed: false, until: 0 }
 
 /** The newest known index of the state. */
 export const lastIndex = () => index
@@ -54,9 +62,9 @@ export const lastIndex = () => index
  */
 export async function watchCluster(tell) {
   let words = ''
-  /** @type {Member | undefined} */
+  /** @type {api.ClusterState | undefined} */
   let told
-  let [heard, overdue, led, tried] = [Date.now(), 0, Date.now(), Date.now()]
+  let [heard, overdue, ticked, looked] = [Date.now(), 0, 0, Date.now()]
   function fallSilent() {
     silent = !document.hidden
     words = ''
@@ -65,63 +73,90 @@ export async function watchCluster(tell) {
   for (;;) {
     let pause = told ? EVERY + YIELD * (1 + Math.random()) : EVERY
     if (document.visibilityState === 'visible') {
-      const [before, were] = [index, memberWords()]
-      try {
-        own = told ?? (await askForAll(AbortSignal.timeout(3000)))
-        Object.assign(contact, { last: Date.now(), lostSince: 0 })
+      const [before, were, host] = [index, memberWords(), asked]
+      const { value: state } = told ? { value: told } : await api.attempt(api.askForAll(survey))
+      if (state) {
+        api.noteAnswer()
         clearTimeout(overdue)
         overdue = setTimeout(fallSilent, Math.max(contact.last - heard, EVERY) + LATE)
-        ;[heard, silent] = [contact.last, false]
-        index = own.fsm_index
-        contact.led = own.leader !== ''
-        if (contact.led) led = heard
-        else if (heard - led > LEADERLESS) {
-          led = heard
-          members.forEach(moveIfLed)
-        }
-        if (asked === location.host) tried = heard
-        else if (heard - tried > AWAY) {
-          tried = heard
-          goBackIfLed()
-        }
-        for (const { server } of own.peers) if (server.http_address) members.set(server.name, server.http_address)
-      } catch (error) {
-        if (error instanceof Refused) {
-          ;[own, index, pause] = [undefined, index + 1, EVERY_WITHOUT_INDEX]
-          contact.led = true // Unknown, so the next read tries.
-        } else {
-          contact.lostSince ||= Date.now()
-          askNext()
-          pause = Math.min(Date.now() - contact.lostSince, SOON)
-        }
+        ;[own, heard, silent] = [state.node, contact.last, false]
+        api.noteLeader(state.led)
+        if (own) index = own.fsm_index
+        else if (heard - ticked > EVERY_WITHOUT_INDEX) [index, ticked] = [index + 1, heard]
+      } else if (host === asked) {
+        contact.lostSince ||= Date.now()
+        await leaveSilent()
+        pause = SOON
+      }
+      if (Date.now() - looked > LOOK_AROUND) {
+        looked = Date.now()
+        lookAround()
       }
       const said = words
-      words = memberWords() + amiss()
+      words = memberWords() + amiss() + waysOn()
       tell({ changed: before !== -1 && (before !== index || were !== memberWords()), reworded: said !== words })
     }
-    told = await fromOtherTab(pause)
+    told = await api.fromOtherTab(pause)
   }
 }
 
-/** Use another member. The page's own address stays among them: behind a proxy no other may be in reach. */
-function askNext() {
-  const all = [...new Set([location.host, ...members.values()])]
-  asked = all[(all.indexOf(asked) + 1) % all.length] ?? asked
-  moveTo(asked)
+const inTime = () => AbortSignal.timeout(PATIENCE)
+
+/** Request the cluster's state. Throws an error if the server doesn't answer. @returns {Promise<api.ClusterState>} */
+async function survey() {
+  if (sight.session !== api.session()) sight = { session: api.session(), allowed: false, until: 0 }
+  const mine = sight
+  // A server waits for a leader before it refuses a token. That wait must not look like silence.
+  const led = mine.allowed || (await api.isLed(asked, inTime()))
+  if (Date.now() < mine.until) return { led }
+  const { value: node, error } = await api.attempt(
+    api.get('operator/node', {}, AbortSignal.timeout(led ? PATIENCE : CUT_OFF)),
+  )
+  mine.allowed = !error
+  if (node) return { led: node.leader !== '', node }
+  const isRefused = error instanceof api.Refused
+  if (led && !isRefused) throw error
+  mine.until = Date.now() + (isRefused && error.status === 403 ? DENIED : LOOK_AROUND)
+  return { led }
 }
 
-/** @param {string} host */
-async function moveIfLed(host) {
-  const answer = await fetch(`//${host}/v1/status/leader`).catch(() => null)
-  if (answer?.ok && !contact.led) moveTo((asked = host))
+/** The page's own address is among them: behind a proxy no other may be in reach. */
+const hosts = () => [...new Set([asked, location.host, ...members.values()])]
+
+/** The first of these servers to say that it knows a leader, or else any that answers. @param {string[]} among */
+async function best(among) {
+  const answers = among.map(async (host) => ({ host, led: await api.isLed(host, inTime()) }))
+  const led = answers.map(async (answer) => ((await answer).led ? answer : Promise.reject()))
+  return (await api.attempt(Promise.any(led).catch(() => Promise.any(answers)))).value
 }
 
-/** Go back to the server that the page came from once it knows a leader again. That also ends the notice. */
-async function goBackIfLed() {
-  const answer = await fetch(new URL('../v1/status/leader', document.baseURI), {
-    signal: AbortSignal.timeout(CUT_OFF),
-  }).catch(() => null)
-  if (answer?.ok) moveTo((asked = location.host))
+/** The server in use has failed to answer. Unless it answers now, nothing waits for it any longer. */
+async function leaveSilent() {
+  const [failed, found] = [asked, await best(hosts())]
+  if (found) api.moveTo((asked = found.host))
+  if (found?.host !== failed) api.giveUp()
+}
+
+/** Learn the present members, and go back to the page's own server, or on to a server that knows a leader. */
+async function lookAround() {
+  const list = await api.listMembers(inTime())
+  if (list) members = parsed(list)
+  const troubled = contact.lostSince > 0 || !contact.led
+  const better = (troubled ? hosts() : [location.host]).filter((host) => host !== asked)
+  const [found, up] = await Promise.all([best(better), troubled ? membersThatAreUp() : []])
+  if (found?.led) api.moveTo((asked = found.host))
+  living = up
+}
+
+/** These include members that refuse this page, such as a proxy's page. A link to them still works. */
+async function membersThatAreUp() {
+  const others = [...members].filter(([name, host]) => host !== asked && (contact.lostSince || name !== own?.name))
+  const answers = await Promise.allSettled(
+    others.map(([, host]) =>
+      fetch(`${api.baseOf(host)}status/leader`, { mode: 'no-cors', credentials: 'omit', signal: inTime() }),
+    ),
+  )
+  return others.filter((_, place) => answers[place]?.status === 'fulfilled')
 }
 
 /** @param {Peer} peer @returns {import('../words.js').State} */
@@ -135,7 +170,7 @@ export function memberState(peer) {
 
 /** The frame's text about the members, to be compared. */
 const memberWords = () =>
-  JSON.stringify(own && [own.name, own.leader, own.peers.map((peer) => [peer.server.name, memberState(peer)])])
+  JSON.stringify([contact.led, own?.name, own?.leader, own?.peers.map((peer) => [peer.server.name, memberState(peer)])])
 
 /** Whether no server answers. Usually another member answers at once. */
 const cutOff = () => contact.lostSince > 0 && Date.now() - contact.lostSince >= CUT_OFF
@@ -170,30 +205,27 @@ export function clusterStrip() {
   )
 }
 
-/** The member in use, if it isn't the one that served the page. */
-const elsewhere = () => asked !== location.host && own?.name
+/** The name of the member in use. */
+const inUse = () => [...members].find(([, host]) => host === asked)?.[0] ?? own?.name ?? asked
 
 /** The problem in words: how old the page is, or which member it uses now. */
 function amiss() {
   const { lostSince: lost, last } = contact
   if (lost && !cutOff()) return ''
   if (lost) {
-    return `No server has answered for ${duration((Date.now() - lost) / 1000)}. This is how it was at ${clock(new Date(last))}.`
+    const why = contact.proxied ? ' The proxy has no server that is ready, as when the cluster has no leader.' : ''
+    const seconds = (Date.now() - lost) / 1000
+    return `No server has answered for ${duration(seconds)}.${why} This is how it was at ${clock(new Date(last))}.`
   }
-  if (own && !own.leader)
-    return `${own.name} knows of no leader. Writes wait until there is one, and what is shown may be old.`
-  const moved = elsewhere()
-  return moved ? `The server that this page came from is cut off. It goes on with ${moved}.` : ''
+  if (!contact.led)
+    return `${inUse()} knows of no leader. Writes wait until there is one, and what is shown may be old.`
+  return asked === location.host ? '' : `The server that this page came from is cut off. It goes on with ${inUse()}.`
 }
 
-/**
- * Links to members that can serve the page: the one that answers, or those that may know a leader.
- * @returns {[string, string][]}
- */
+/** The names and addresses of the members at which the page could be opened instead. @returns {[string, string][]} */
 function waysOn() {
-  if (contact.lostSince || !own) return []
-  if (!own.leader) return [...members].filter(([name]) => name !== own?.name)
-  return elsewhere() ? [[own.name, asked]] : []
+  if (contact.lostSince || !contact.led) return living
+  return asked === location.host ? [] : [[inUse(), asked]]
 }
 
 /** The notice of a problem, with links to other members. */

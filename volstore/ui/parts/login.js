@@ -34,35 +34,35 @@ async function leave(method, failed) {
 }
 
 /**
- * The token's secret when a provider has just sent the browser back, otherwise ''. The address is clean afterwards.
+ * The new token when a provider has just sent the browser back, otherwise nothing. The address is clean afterwards.
  * Throws an error if the login failed.
  */
 export async function cameBack() {
   const answer = new URLSearchParams(location.search)
   const begun = sessionStorage.getItem(BEGUN)
-  if (!answer.has('state') && !answer.has('error')) return ''
+  if (!answer.has('state') && !answer.has('error')) return undefined
   sessionStorage.removeItem(BEGUN)
   const { hash, ...asked } = JSON.parse(begun ?? '{}')
   history.replaceState(null, '', `${location.pathname}${hash ?? location.hash}`)
-  if (!begun && signedIn()) return '' // somebody else's link: ignore it
+  if (!begun && signedIn()) return undefined // somebody else's link: ignore it
   if (!begun) throw new Error('This tab has not begun to log in: begin here.')
   const refusal = answer.get('error')
   if (refusal) throw new Error(`The provider refused: ${answer.get('error_description') ?? refusal}`)
   const body = { ...asked, State: answer.get('state'), Code: answer.get('code'), Iss: answer.get('iss') ?? '' }
   const { value } = await ask('acl/oidc/complete-auth', { method: 'PUT', body })
-  return /** @type {string} */ (value.SecretID)
+  return /** @type {import('./session.js').Token} */ (value)
 }
 
 /** Whether this is a token signed by an identity provider (a JWT). @param {string} text */
 export const isSigned = (text) => /^[\w-]+\.[\w-]+\.[\w-]*$/.test(text.trim())
 
-/** Exchange a signed token for a token's secret. @param {string} signed @param {string} name Of the method. */
+/** Exchange a signed token for a token of the cluster. @param {string} signed @param {string} name Of the method. */
 export async function exchangeSigned(signed, name) {
   const method = name || (methods.find((offered) => offered.Type === 'JWT' && offered.Default) ?? signers()[0])?.Name
   if (!method) throw new Error('This looks like a signed token, and no auth method takes one here.')
   const body = { AuthMethodName: method, LoginToken: signed.trim() }
   const { value } = await ask('acl/login', { method: 'PUT', body })
-  return /** @type {string} */ (value.SecretID)
+  return /** @type {import('./session.js').Token} */ (value)
 }
 
 const signers = () => methods.filter((method) => method.Type === 'JWT')
