@@ -31,6 +31,7 @@ from volstore.core.classes.rows import Schedule, VolumeClass
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
+from volstore.core.conditions.commands import OnlyIf
 from volstore.core.facts.commands import RegisterWithFacts
 from volstore.core.fsm import Fsm
 from volstore.core.host_volumes.commands import DeleteHostVolume, PutHostVolume, ReportHostVolume
@@ -204,6 +205,11 @@ _commands: st.SearchStrategy[Command] = st.one_of(
     st.builds(DeregisterVolume, _namespaces, _volume_ids, st.booleans()),
     st.builds(_if_unchanged, st.builds(RegisterVolumes, _merged_volumes), st.integers(0, 9)),
     st.builds(_if_unchanged, st.builds(DeregisterVolume, _namespaces, _volume_ids), st.integers(0, 9)),
+    st.builds(
+        OnlyIf,
+        st.builds(DeregisterVolume, _namespaces, _volume_ids),
+        st.fixed_dictionaries({"CreateIndex": st.integers(0, 9)}),
+    ),
     st.builds(RememberAnswer, st.sampled_from((200, 409)), st.just("refused")),
     st.builds(PutNode, _nodes),
     st.builds(ReportNode, _nodes.map(reported), st.just(False), st.booleans()),

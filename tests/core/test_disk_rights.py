@@ -14,6 +14,7 @@ from tests.core.machine import node, put_node
 from volstore.core.acl.rows import Caller
 from volstore.core.classes.commands import PutGuardedClass
 from volstore.core.commands import DECLARATIONS, management_only
+from volstore.core.conditions.commands import OnlyIf
 from volstore.core.facts.commands import RegisterWithFacts, SetFacts
 from volstore.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, RestoreVolume, RevertToKept, RevertVolume
 from volstore.core.legacy.commands import DeleteVolumeV1
@@ -75,6 +76,7 @@ WAYS = {
     ),
     "schedule in a create": ((), RegisterWithFacts(CreateVolumes((THE_ALIAS,)), {ALIAS: SCHEDULED})),
     "expand": ((), ExpandVolume(*ALIAS, 99)),
+    "expand with a condition": ((), OnlyIf(ExpandVolume(*ALIAS, 99), {"Every": 0})),
     "expand by a create": ((), CreateVolumes((LARGER,))),
     "expand by a register": ((), RegisterAndExpand((LARGER,))),
     "stated size": ((), NoteDisk(*ALIAS, DISK, 0, capacity=99)),

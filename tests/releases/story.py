@@ -135,6 +135,10 @@ async def tell(log, machine):
     await do("put-node", node=node(N1))
     await log.snapshot_now()
     await first_level(do)
+    if "only-if" in do.kinds:
+        import story_of_conditions
+
+        await story_of_conditions.tell(do)
     if "take-claim" in do.kinds:
         await restores(do)
     if "create-volumes" in do.kinds:

@@ -92,6 +92,14 @@ def test_the_command_line_of_a_release_works_with_our_server(commit, tmp_path):
         assert server.ask("GET", "/v1/volume/csi/disk", token=token)[1]["Name"] == "a disk"
 
 
+@pytest.mark.parametrize("commit", PEERS)
+def test_a_server_of_a_release_refuses_a_condition_that_it_cannot_obey(commit, tmp_path):
+    with trees.server(release(commit), tmp_path, "--name", "s1") as server:
+        status, text = server.ask("PUT", "/v1/namespace/new?if=%7B%22CreateIndex%22:0%7D", {})
+        assert (status, '"if" means nothing here' in str(text)) == (400, True)
+        assert server.ask("GET", "/v1/namespace/new")[0] == 404
+
+
 async def serves_claims(session, server, id):
     """A volume's life, which needs the commands that both builds know."""
     for method, path, body in (

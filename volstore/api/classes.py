@@ -291,6 +291,7 @@ PUT = http.Write(
     name="putClass",
     summary="Make or replace a class; without Secrets it keeps those that it has",
     parameters=(
+        http.IF,
         http.Parameter(
             "cas",
             "The ModifyIndex with which you read the class. If the class has changed since, the answer is 409.",

@@ -174,6 +174,7 @@ PUT = http.Write(
     name="putNamespace",
     summary="Make or change a namespace",
     body=BODY,
+    parameters=(http.IF,),
     reply=_put,
 )
 PUT_UNNAMED = http.Write(
@@ -181,6 +182,7 @@ PUT_UNNAMED = http.Write(
     name="putNamedNamespace",
     summary="Make or change the namespace that the body names",
     body=BODY,
+    parameters=(http.IF,),
     reply=_put_unnamed,
 )
 DELETE = http.Write(
@@ -188,5 +190,6 @@ DELETE = http.Write(
     name="deleteNamespace",
     summary="Remove a namespace that holds nothing",
     statuses=(404,),
+    parameters=(http.IF,),
     reply=_delete,
 )

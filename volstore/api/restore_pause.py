@@ -6,6 +6,7 @@ from volstore.api.common.resource import immediate
 from volstore.api.common.views import View
 from volstore.core.acl.callers import Rights
 from volstore.core.backups import at_stake, pause
+from volstore.core.conditions.traits import digest_of
 from volstore.core.state import State
 from volstore.http import toolkit as http
 
@@ -28,10 +29,12 @@ class PausedDeletesView(View):
     if there is none.
 
     `Count` is the number of disks and snapshots that would be destroyed after the pause. `Listed` has the first 1,000
-    of those that are in namespaces which the caller may list.
+    of those that are in namespaces which the caller may list. `Digest` changes with the whole list, and is for the
+    condition of a resume.
     """
 
     count: int
+    digest: str
     listed: list[AtStakeView]
     reason: str
 
@@ -40,7 +43,7 @@ def _view(call: http.Call, state: State) -> PausedDeletesView:
     found, acl = at_stake.listed(state), call.caller.rights(state).acl
     visible = [entry for entry in found if acl.allows("csi-list-volume", entry.namespace)]
     listed = [AtStakeView(**entry._asdict()) for entry in visible[:_MOST_LISTED]]
-    return PausedDeletesView(count=len(found), listed=listed, reason=pause.reason(state))
+    return PausedDeletesView(count=len(found), digest=digest_of(found), listed=listed, reason=pause.reason(state))
 
 
 def _may_read(call: http.Call, state: State, rights: Rights) -> bool:

@@ -126,7 +126,7 @@ PUT = http.Write(
     before_body=_writes,
     denial=WRITES,
     summary="Give a volume its own schedule of snapshots; an empty one turns them off",
-    parameters=(http.NAMESPACE,),
+    parameters=(http.IF, http.NAMESPACE),
     body=BODY,
     statuses=(404, 501),
     reply=_put,
@@ -137,7 +137,7 @@ DELETE = http.Write(
     before_body=_writes,
     denial=WRITES,
     summary="Let a volume follow its class's schedule of snapshots, if that has one",
-    parameters=(http.NAMESPACE,),
+    parameters=(http.IF, http.NAMESPACE),
     statuses=(404,),
     reply=_delete,
 )

@@ -18,6 +18,7 @@ from volstore.backup.archive import BackupMeta, BadBackup, digest_header, unpack
 from volstore.backup.destinations import Bucket, DestinationError, StoredBackup, destination_at, located, new_name
 from volstore.backup.pruning import prune, survey
 from volstore.backup.sealed import MAKE_A_KEY, BackupKeys
+from volstore.cli import conditions
 from volstore.cli_common import arguments
 from volstore.cli_common.output import Failed, Form, bytes_text, complain, echo, failing, fields, print_json, table
 from volstore.cli_common.paging import Paging, choice_options
@@ -249,6 +250,9 @@ def restore(client: SyncClient, file: str, dry_run: bool, yes: bool, **said: boo
         return
     if has_terminal() or _loses_something(preview):
         confirm(f"{_counts(preview)}\nRestore the state of index {meta.index}?", yes=yes)
+        with failing("restoring the snapshot"):
+            if not yes and _effects(_preview(client, query, content)) != _effects(preview):
+                raise Failed(conditions.CHANGED)
     with failing("restoring the snapshot"), progress(f"Restoring {bytes_text(len(content))}"):
         _, headers = client.transfer("PUT", f"/v1/operator/snapshot?{query}".rstrip("?"), content)
     echo(f"State of index {meta.index} restored, at index {headers.get('X-Nomad-Index', '')}")
@@ -318,6 +322,12 @@ def _section(say: Callable[[str], None], title: str, lines: list[str]) -> None:
 def _counts(preview: dict[str, Any]) -> str:
     removed = sum(kind["Count"] for kind in preview["Removed"])
     return f"{removed} to remove, {preview['Changed']} to change, {preview['Added']} to add."
+
+
+def _effects(preview: dict[str, Any]) -> object:
+    """What the user has agreed to. Claims come and go meanwhile, and the restore leaves them alone."""
+    rows = [(row["Kind"], row["Name"], row["Change"]) for row in preview["Differences"] if row["Change"] != "claimed"]
+    return rows, preview["Removed"], preview["RevivedTokens"]
 
 
 def _loses_something(preview: dict[str, Any]) -> bool:

@@ -138,15 +138,16 @@ def apply(client: SyncClient, file: str, dry_run: bool, yes: bool) -> None:
         output.complain(f"Warning: {warning}")
     if dry_run:
         _dry_run(client, found)
-    plans = []
+    plans, read_at = [], {}
     for given in found:  # All questions come first, so that a "no" changes no class of the file.
         with output.failing(f'applying class "{given["Name"]}"'):
             plans.append(plan := _plan(client, given))
         if _warn_of_losses(given, plan):
             confirm(f'Apply class "{given["Name"]}" all the same?', yes=yes)
+            read_at[given["Name"]] = "" if yes else str(plan["Old"]["ModifyIndex"])
     for given, plan in zip(found, plans, strict=True):
         with output.failing(f'applying class "{given["Name"]}"'):
-            client.put(_path(given["Name"]), given)
+            client.put(_path(given["Name"]), given, cas=read_at.get(given["Name"], ""))
         if plan["Old"] is not None and (changes := _changes(plan)):
             output.complain(printable(f"~ {given['Name']}: {changes}"))
         output.echo(f'Successfully applied class "{given["Name"]}"!')

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from volstore.cli import conditions
 from volstore.cli.attachments.standbys import MOVE_WAIT, move_service, show_standbys
 from volstore.cli.attachments.units import install, uninstall
 from volstore.cli.service_logs import logs
@@ -122,11 +123,14 @@ def stop(client: SyncClient, volume_id: str, detach: bool, wait: float, yes: boo
 
     If the service has data beside its volume, `--rm` may delete that data. So this then asks first.
     """
+    shown = conditions.Shown(client, lambda: conditions.of_volume(client, volume_id))
     with failing("reading the service"):
         problems = [] if yes else _service(client, volume_id, RUNNING)["Problems"]
-    for text in (one["Text"] for one in problems if one["Kind"] == "data-misplaced"):
+        if texts := [one["Text"] for one in problems if one["Kind"] == "data-misplaced"]:
+            shown.note()
+    for text in texts:
         confirm(f"Warning: {text}\nWith --rm, a stop deletes that data. Stop the service?", yes=yes)
-    _change(client, volume_id, STOPPED, None if detach else wait)
+    _change(client, volume_id, STOPPED, None if detach else wait, shown)
 
 
 @service.command(
@@ -217,11 +221,15 @@ def _path(volume_id: str) -> str:
     return f"/v1/volume/csi/{segment(volume_id)}/service"
 
 
-def _change(client: SyncClient, volume_id: str, desired: str, seconds: float | None) -> None:
+def _change(
+    client: SyncClient, volume_id: str, desired: str, seconds: float | None, shown: conditions.Shown | None = None
+) -> None:
     """Set the state, and wait so many seconds until the hosts have followed. Raises Failed."""
     name = f'The service on volume "{volume_id}"'
     with failing("setting the service's state"):
-        client.put(_path(volume_id), {"State": desired})
+        (shown or conditions.Shown(client, dict)).send(
+            lambda only: client.put(_path(volume_id), {"State": desired}, **only)
+        )
     with failing("waiting for the service"):
         found = None if seconds is None else _follow(client, volume_id, desired, seconds)
     if found is None:

@@ -23,6 +23,7 @@ import volstore.core.claims.commands
 import volstore.core.claims.named
 import volstore.core.classes.commands
 import volstore.core.cluster_commands
+import volstore.core.conditions.commands
 import volstore.core.facts.commands
 import volstore.core.failover.commands
 import volstore.core.failover.device_commands

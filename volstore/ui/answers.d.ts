@@ -338,6 +338,7 @@ export interface CountsView {
 
 export interface DiskView {
   CSIName: string
+  CanDelete: boolean
   Class: string
   ExpandError: string
   ExpandTo: number
@@ -507,12 +508,14 @@ export interface JobDescriptionView {
 export interface KeptVolumeView {
   Capacity: number
   Class: string
+  CreateIndex: number
   Damaged: boolean
   DestroyTime: number
   Error: string
   ExternalID: string
   ID: string
   InBin: boolean
+  KeepDeleted: string
   Lost: boolean
   ModifyIndex: number
   Namespace: string
@@ -686,6 +689,7 @@ export interface OverviewView {
 
 export interface PausedDeletesView {
   Count: number
+  Digest: string
   Listed: AtStakeView[]
   Reason: string
 }

@@ -45,6 +45,7 @@ from volstore.core.classes.rows import GuardedClass, PausingClass, VolumeClass
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import Command
+from volstore.core.conditions.commands import OnlyIf
 from volstore.core.facts.commands import RegisterWithFacts, SetFacts
 from volstore.core.failover.commands import (
     AssignCheckers,
@@ -240,6 +241,8 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (RememberAnswer(), set(CALLERS)),
     (IfUnchanged(RegisterVolumes((volume("w"),)), {("default", "w"): 0}), {"write"}),
     (IfUnchanged(RegisterVolumes((volume("w", namespace="other"),)), {("default", "w"): 0}), set()),
+    (OnlyIf(DeregisterVolume("default", "v"), {"CreateIndex": 1}), {"write"}),
+    (OnlyIf(DeregisterVolume("other", "v"), {"CreateIndex": 1}), set()),
     (CreateVolumes((volume("w"),)), {"write"}),
     (CreateVolumes((volume("w", namespace="other"),)), set()),
     (RegisterAndExpand((volume("w"),)), {"write"}),

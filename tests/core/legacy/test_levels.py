@@ -30,6 +30,7 @@ from volstore.core.claims.commands import ClaimKey, ReleaseClaim, SweepClaimsOfG
 from volstore.core.cluster_commands import AdoptLevel, NoteLeader
 from volstore.core.codec import Stamped, UnknownCommand, encode
 from volstore.core.commands import DECLARATIONS, level_of
+from volstore.core.conditions.commands import OnlyIf
 from volstore.core.facts.commands import RegisterWithFacts, SetFacts
 from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds
@@ -171,6 +172,7 @@ def came_at(kind: type) -> int:
         SetFacts("default", "v", {}),
         RegisterWithFacts(RegisterVolumes(()), {}),
         IfUnchanged(RegisterVolumes(()), {}),
+        OnlyIf(SetFacts("default", "v", {}), {}),
     )
     return level({type(command): command for command in plain}[kind])
 

@@ -554,6 +554,7 @@ FENCE = http.Write(
     summary="Declare that a node's host is off",
     statuses=(404,),
     body=_FENCE,
+    parameters=(http.IF,),
     reply=_fence,
 )
 UNFENCE = http.Write(
@@ -561,6 +562,7 @@ UNFENCE = http.Write(
     name="unfenceNode",
     summary="Let a node have volumes again",
     statuses=(404,),
+    parameters=(http.IF,),
     reply=_unfence,
 )
 CANCEL = http.Write(
@@ -569,6 +571,7 @@ CANCEL = http.Write(
     denial='a management token; for a volume\'s own operation, csi-write-volume there and plugin { policy = "read" }',
     summary="Cancel an operation on a volume, dismiss a leaked one, or treat a detach that doesn't succeed as done",
     statuses=(404,),
+    parameters=(http.IF,),
     reply=_cancel,
 )
 CONFIRM = http.Write(

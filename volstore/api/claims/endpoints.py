@@ -404,7 +404,7 @@ CLAIM = http.Write(
     ),
     summary="Claim a volume for an allocation or a holder, or release it",
     answer=ClaimedVolumeView,
-    parameters=(http.NAMESPACE, http.WAIT),
+    parameters=(http.IF, http.NAMESPACE, http.WAIT),
     statuses=(404,),
     body=REQUEST,
     reply=_claim,
@@ -414,7 +414,7 @@ DETACH = http.Write(
     name="detachVolume",
     denial='csi-mount-volume in {namespace} with plugin { policy = "read" }, or the secret of the node',
     summary="Release a volume's claims on a node where no claimant runs",
-    parameters=(http.NAMESPACE, http.Parameter("node", "The node to detach from.", required=True)),
+    parameters=(http.IF, http.NAMESPACE, http.Parameter("node", "The node to detach from.", required=True)),
     statuses=(404,),
     reply=_detach,
 )

@@ -445,6 +445,7 @@ PAUSE = http.Write(
     denial='operator { policy = "write" }',
     summary="Pause or resume automatic failover",
     body=_PAUSE,
+    parameters=(http.IF,),
     reply=_pause,
 )
 

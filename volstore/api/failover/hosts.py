@@ -97,6 +97,7 @@ POWER_OFF = http.Write(
     summary="Have a node's fence device switch its host off, and free its volumes after the proof",
     statuses=(404,),
     body=_POWER_OFF,
+    parameters=(http.IF,),
     reply=_request,
 )
 WITHDRAW_POWER_OFF = http.Write(

@@ -545,7 +545,10 @@ DRAIN = http.Write(
     denial='node { policy = "write" }',
     summary="Release all volumes of a node, and refuse new ones; or end that",
     answer=views.NodeUpdatedView,
-    parameters=(http.Parameter("enable", "Drain it at once, or end its drain; there is no body then.", http.BOOLEAN),),
+    parameters=(
+        http.IF,
+        http.Parameter("enable", "Drain it at once, or end its drain; there is no body then.", http.BOOLEAN),
+    ),
     statuses=(404,),
     body=DRAIN_REQUEST,
     reply=_drain,
@@ -557,6 +560,7 @@ UNDRAIN = http.Write(
     summary="Let a node take volumes again",
     answer=views.NodeUpdatedView,
     statuses=(404,),
+    parameters=(http.IF,),
     reply=_undrain,
 )
 ELIGIBILITY = http.Write(

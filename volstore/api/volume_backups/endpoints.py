@@ -259,7 +259,11 @@ _job = partial(
     statuses=(404, 501, 502),
 )
 BACK_UP = _job(
-    route="PUT /v1/volume/csi/{id}/backup", name="backUpVolume", summary="Back a volume up now", reply=_back_up
+    route="PUT /v1/volume/csi/{id}/backup",
+    name="backUpVolume",
+    summary="Back a volume up now",
+    parameters=(http.IF, http.NAMESPACE, DETACH, http.WAIT),
+    reply=_back_up,
 )
 CHECK = _job(
     route="PUT /v1/volume/csi/{id}/check-backups",
@@ -272,6 +276,7 @@ DELETE = _job(
     name="deleteVolumeBackups",
     summary="Delete backups of a volume, which needn't exist any more",
     parameters=(
+        http.IF,
         http.NAMESPACE,
         http.Parameter("backup", "The backup's time as in its name, or its ID."),
         http.Parameter("damaged", "All backups in damaged repositories.", http.BOOLEAN),
@@ -290,6 +295,7 @@ RESTORE = _job(
     route="PUT /v1/volume/csi/{id}/from-backup",
     name="restoreVolumeBackup",
     summary="Create a volume from a backup; with Revert, give an existing volume a new disk with the backup's files",
+    parameters=(http.IF, http.NAMESPACE, DETACH, http.WAIT),
     body=_RESTORE,
     reply=_restore,
 )

@@ -148,7 +148,7 @@ SET_UP = http.Write(
     name="setUpBackups",
     summary="Test a target from a node, and back up the namespace's volumes there from now on",
     answer=BackupBegunView,
-    parameters=(http.NAMESPACE, DETACH, http.WAIT),
+    parameters=(http.IF, http.NAMESPACE, DETACH, http.WAIT),
     statuses=(502,),
     body=_SETUP,
     reply=_set_up,
@@ -189,7 +189,7 @@ REMOVE = http.Write(
     route="DELETE /v1/volumes/backups/target",
     name="removeBackupTarget",
     summary="Forget the namespace's backup target and its password, and delete nothing there",
-    parameters=(http.NAMESPACE,),
+    parameters=(http.IF, http.NAMESPACE),
     statuses=(404,),
     reply=_remove,
 )

@@ -175,7 +175,7 @@ DEREGISTER = http.Write(
     name="deregisterVolume",
     denial="csi-write-volume in {namespace}",
     summary="Deregister a volume",
-    parameters=(http.NAMESPACE, FORCE, cas.CAS, http.INDEX, http.WAIT),
+    parameters=(http.IF, http.NAMESPACE, FORCE, cas.CAS, http.INDEX, http.WAIT),
     statuses=(404,),
     reply=_deregister,
 )

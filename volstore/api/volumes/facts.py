@@ -194,7 +194,7 @@ SET = http.Write(
     before_body=lambda call, state, rights: rights.acl.allows(WRITE_VOLUME, call.query.namespace),
     denial='csi-write-volume in {namespace}; for a schedule or a fact of the disk also plugin { policy = "read" }',
     summary="Set facts of a volume; null removes one, and those that aren't named stay",
-    parameters=(http.NAMESPACE,),
+    parameters=(http.IF, http.NAMESPACE),
     statuses=(404,),
     body=_BODY,
     reply=_set,

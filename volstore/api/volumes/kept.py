@@ -13,6 +13,7 @@ from operator import attrgetter
 from msgspec import Struct
 from msgspec.structs import replace
 
+from volstore.api.acl.views import go_duration
 from volstore.api.common.filters import schema_of
 from volstore.api.common.resource import Events, Resource, Right
 from volstore.api.common.schemas import NAME
@@ -29,6 +30,7 @@ from volstore.api.volumes.snapshot_survival import independent_copy_parameters, 
 from volstore.common.text import bytes_text
 from volstore.core.acl.callers import WRITE_VOLUME
 from volstore.core.attachments.unreachable import has_no_host
+from volstore.core.conditions.traits import time_in_bin
 from volstore.core.facts.values import protects
 from volstore.core.kept import bin, snapshot_sources
 from volstore.core.kept import commands as kept_commands
@@ -54,18 +56,21 @@ class KeptVolumeView(View):
       nanoseconds since 1970, and are 0 if there is no such time.
     - `OperationID` is the operation that is destroying the disk, and `Error` says why the last try didn't destroy it.
     - `Damaged` says that a delete of the disk was begun, so files may be missing.
+    - `KeepDeleted` is how long a delete would now leave the disk in the bin. It is empty if a delete would destroy it.
     - `Lost` says that the disk is replicated, and that both of its hosts have left the cluster.
     - `UsedBytes` is the space that the disk takes, or null if its plugin doesn't say.
     """
 
     capacity: int
     class_: str
+    create_index: int
     damaged: bool
     destroy_time: int
     error: str
     external_id: str
     id: str
     in_bin: bool
+    keep_deleted: str
     lost: bool
     modify_index: int
     namespace: str
@@ -82,12 +87,14 @@ def _view(state: State, row: KeptVolume, used: int | None = None) -> KeptVolumeV
     return KeptVolumeView(
         capacity=row.volume.capacity,
         class_=disk.class_name if disk is not None else "",
+        create_index=row.create_index,
         damaged=isinstance(row, DamagedVolume),
         destroy_time=row.destroy_date if row.destroy_at or destruction else 0,
         error=row.error,
         external_id=row.volume.external_id,
         id=row.volume.id,
         in_bin=row.in_bin,
+        keep_deleted="" if row.in_bin else go_duration(time_in_bin(state, row.volume)),
         lost=state.replicas.of(row.volume) is not None and has_no_host(state, row.volume),
         modify_index=row.modify_index,
         namespace=row.namespace,
@@ -259,7 +266,15 @@ DELETE = http.Write(
     denial=lifecycle_volumes.WRITES,
     summary="Delete the disk of a kept volume, by way of the bin if its class has one",
     answer=lifecycle_volumes.BegunView,
-    parameters=(http.NAMESPACE, EXTERNAL_ID, lifecycle_volumes.DESPITE_SNAPSHOTS, DETACH, http.WAIT, *http.READS),
+    parameters=(
+        http.IF,
+        http.NAMESPACE,
+        EXTERNAL_ID,
+        lifecycle_volumes.DESPITE_SNAPSHOTS,
+        DETACH,
+        http.WAIT,
+        *http.READS,
+    ),
     statuses=(404, 501, 502),
     takes_secrets=True,
     reply=lambda call: _destroy(call, kept_commands.DeleteKept),
@@ -271,7 +286,15 @@ EMPTY_BIN = http.Write(
     denial=lifecycle_volumes.WRITES,
     summary="Destroy the disk of a volume in the bin now",
     answer=lifecycle_volumes.BegunView,
-    parameters=(http.NAMESPACE, EXTERNAL_ID, lifecycle_volumes.DESPITE_SNAPSHOTS, DETACH, http.WAIT, *http.READS),
+    parameters=(
+        http.IF,
+        http.NAMESPACE,
+        EXTERNAL_ID,
+        lifecycle_volumes.DESPITE_SNAPSHOTS,
+        DETACH,
+        http.WAIT,
+        *http.READS,
+    ),
     statuses=(404, 501, 502),
     takes_secrets=True,
     reply=lambda call: _destroy(call, kept_commands.EmptyBin),
@@ -293,7 +316,7 @@ REVERT = http.Write(
     denial=lifecycle_volumes.WRITES,
     summary="Give a volume a copy of one of its snapshots, or a disk from the bin; the former disk goes to the bin",
     answer=lifecycle_volumes.CreatedView,
-    parameters=(http.NAMESPACE, DETACH, http.WAIT),
+    parameters=(http.IF, http.NAMESPACE, DETACH, http.WAIT),
     statuses=(404, 501, 502),
     body=_REVERT,
     reply=_revert,

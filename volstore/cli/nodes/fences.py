@@ -10,6 +10,7 @@ import time
 
 import click
 
+from volstore.cli import conditions
 from volstore.cli.nodes.drain import whole_node_id
 from volstore.cli_common.arguments import SingleDash, connected
 from volstore.cli_common.output import Failed, complain, echo, failing
@@ -62,25 +63,33 @@ def fence(client: SyncClient, node_id: str, reason: str, force: bool, power_off:
     with failing("fencing node"):
         id = whole_node_id(client, node_id)
         node, path = id if id.startswith(node_id) else f"{node_id} ({id})", f"/v1/node/{segment(id)}"
+        shown = conditions.Shown(client, lambda: conditions.of_node(client, id))
         if off:
             client.request("DELETE", f"{path}/fence", {})
             echo(f"Node {node} may have volumes again")
         elif power_off:
-            confirm_if_typed(lambda: f"This cuts the power of node {node}, with all that runs on it. Go on?", yes=yes)
-            echo(f"Node {node} is fenced: {_switch_off(client, f'{path}/power-off', reason)}")
+
+            def question() -> str:
+                shown.note()
+                return f"This cuts the power of node {node}, with all that runs on it. Go on?"
+
+            confirm_if_typed(question, yes=yes)
+            echo(f"Node {node} is fenced: {_switch_off(client, f'{path}/power-off', reason, shown)}")
         else:
             warning = f"{MUST_BE_RESET} {_UNLESS_REPLICATED}" if force else MUST_BE_RESET
+            if not yes:
+                shown.note()
             confirm(f"{warning}\nIs that certain for node {node}?", yes=yes)
-            client.put(f"{path}/fence", {"Reason": reason, "Force": force})
+            shown.send(lambda only: client.put(f"{path}/fence", {"Reason": reason, "Force": force}, **only))
             echo(f"Node {node} is fenced: its volumes are free for others")
             complain(f"{warning} After its next boot: {command_line('node fence --off', node_id)}")
 
 
-def _switch_off(client: SyncClient, path: str, reason: str) -> str:
+def _switch_off(client: SyncClient, path: str, reason: str, shown: conditions.Shown) -> str:
     """Have the host's fence device switch it off, wait for that, and return the proof. Raises Failed and
     ClientError."""
     earlier = client.get(path)["Fence"]
-    client.put(path, {"Reason": reason})
+    shown.send(lambda only: client.put(path, {"Reason": reason}, **only))
     said = ""
     try:
         while (request := client.get(path))["Requested"]:

@@ -9,9 +9,11 @@ from __future__ import annotations
 import shlex
 import time
 from dataclasses import dataclass
+from functools import partial
 
 import click
 
+from volstore.cli import conditions
 from volstore.cli.nodes import removal, successors
 from volstore.cli.nodes.fences import MUST_BE_RESET
 from volstore.cli.volumes import copy_states
@@ -81,9 +83,12 @@ def replace(client: SyncClient, names: tuple[str, ...], hosts_checked: bool, yes
         fresh = {host: _successor(client, host) for host in hosts}
         for host in (host for host in hosts if fresh[host].has_fence_device):
             complain(f"Warning: this drops the fence device of {host.name}, with its options and passwords")
+        shown = {host: conditions.Shown(client, partial(conditions.of_node, client, host.node_id)) for host in hosts}
+        for host in (host for host in hosts if host.is_listed and not yes):
+            shown[host].note()
         confirm(f"{MUST_BE_RESET}\nIs that certain for {' and '.join(host.name for host in hosts)}?", yes=yes)
         for host in hosts:  # A detach may wait for another of these hosts, so all are fenced first.
-            _fence(client, host)
+            _fence(client, host, shown[host])
         if hosts_checked:
             _confirm_hosts(client)
         for host in hosts:
@@ -136,7 +141,7 @@ def _last_copies(client: SyncClient, host: _Host) -> str:
     return copy_states.depending_on(copy_states.replicated_volumes(client, host.node_id), host.node_id)
 
 
-def _fence(client: SyncClient, host: _Host) -> None:
+def _fence(client: SyncClient, host: _Host, shown: conditions.Shown) -> None:
     if not host.is_listed:
         return
     path = f"/v1/node/{segment(host.node_id)}"
@@ -146,7 +151,9 @@ def _fence(client: SyncClient, host: _Host) -> None:
         if error.status != 404:
             raise
         return  # The node has no node agent, so it can't be fenced.
-    client.put(f"{path}/fence", {"Reason": "its host is gone for good", "Force": False})
+    shown.send(
+        lambda only: client.put(f"{path}/fence", {"Reason": "its host is gone for good", "Force": False}, **only)
+    )
 
 
 def _confirm_hosts(client: SyncClient) -> None:

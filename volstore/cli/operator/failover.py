@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from volstore.cli import conditions
 from volstore.cli_common.arguments import Group, connected, output_options, reading
 from volstore.cli_common.output import Form, complain, echo, failing, fields, table
 from volstore.cli_common.paging import Paging, choice_options
@@ -50,7 +51,10 @@ def resume(client: SyncClient, yes: bool) -> None:
     """
     with failing("asking what would be destroyed"):
         deletes = client.get(f"{_PATH}/deletes")
+    shown = conditions.Shown(client, lambda: _traits(client.get(f"{_PATH}/deletes")))
     if deletes["Count"]:
+        if not yes:
+            shown.note(_traits(deletes))
         complain("Once failover is resumed, these are destroyed:")
         for entry in deletes["Listed"]:
             complain(f"* {entry['Kind']} {entry['Name']} of volume {_volume(entry)}: {entry['Why']}")
@@ -59,8 +63,13 @@ def resume(client: SyncClient, yes: bool) -> None:
         complain("To keep them, change their schedules, or run volstore volume restore.")
         confirm("Resume, and let them be destroyed?", yes=yes)
     with failing("resuming failover"):
-        client.put(_PATH, {"Paused": False})
+        shown.send(lambda only: client.put(_PATH, {"Paused": False}, **only))
     echo("Failover is active")
+
+
+def _traits(deletes: dict[str, Any]) -> conditions.Traits:
+    """A server that isn't upgraded yet has no digest, so its count must do."""
+    return {"Digest": deletes.get("Digest", deletes["Count"])}
 
 
 def _volume(entry: dict[str, Any]) -> str:

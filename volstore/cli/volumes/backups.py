@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 
+from volstore.cli import conditions
 from volstore.cli.volumes.backup_secrets import read_password, read_secrets
 from volstore.cli.volumes.operations import begin, detach_option, follow, wait_for
 from volstore.cli_common import arguments
@@ -320,15 +321,17 @@ def setup(
     if password_file is not None:
         secrets[_PASSWORD] = read_password(password_file)
     with failing("setting up backups"):
+        shown = _shown_target(client)
         if (old := _target_if_any(client)) is None:
             at = at or "02:00"
         elif old["Target"] != target.rstrip("/") and (count := len(client.get(_BACKUPS))):
+            shown.note({"Target": old["Target"]})
             confirm(f"The present target {old['Target']} has {count} backup(s). Leave it for {target}?", yes=yes)
         old_password = "" if old is None else client.get(f"{_BACKUPS}/password")["Password"]
         body = {"Target": target, "Secrets": secrets, "New": is_new, **_timing(every, keep, at)}
         body |= {} if read_only is None else {"ReadOnly": read_only}
         try:
-            follow(client, begin(client, "PUT", _TARGET, {}, body), detach=False)
+            follow(client, shown.send(lambda only: begin(client, "PUT", _TARGET, only, body)), detach=False)
         except OperationFailed as error:
             hint = _hint(str(error), secrets, may_create=not read_only)
             stop = "." if hint and not str(error).endswith((".", "?")) else ""
@@ -391,11 +394,17 @@ def _target_if_any(client: SyncClient) -> Row | None:
     return found
 
 
+def _shown_target(client: SyncClient) -> conditions.Shown:
+    return conditions.Shown(client, lambda: {"Target": (_target_if_any(client) or {}).get("Target", "")})
+
+
 def _remove(client: SyncClient, yes: bool) -> None:
     with failing("removing the backup target"):
         old, count = client.get(_TARGET), len(client.get(_BACKUPS))
+        shown = _shown_target(client)
+        shown.note({"Target": old["Target"]})
         confirm(f"Stop all backups of the namespace, and forget the password of its {count} backup(s)?", yes=yes)
-        client.delete(_TARGET)
+        shown.send(lambda only: client.delete(_TARGET, **only))
     complain("Warning: a new target won't get this target's password, so store the password that its setup prints.")
     if count:
         options = {} if old["Namespace"] == "default" else {"namespace": old["Namespace"]}
@@ -545,16 +554,32 @@ def delete(
     whose = "earlier volumes called" if earlier else "volume"
     what = f"backup {name}" if which else f'all {"damaged " * damaged}backups of {whose} "{volume_id}"'
     what += "" if which else f" that {f'cluster {cluster}' if cluster else 'this cluster'} has made"
+    shown = conditions.Shown(client, lambda: conditions.of_volume(client, volume_id))
+
+    def question() -> str:
+        nonlocal which
+        if not which:
+            shown.note()
+            return f"Delete {what} for good?"
+        rows = client.get(_BACKUPS, volume_id=volume_id)
+        meant = [row for row in rows if row["Name"].partition("/")[2].startswith(which) or row["ID"].startswith(which)]
+        other = _of_other_cluster(meant, which)
+        # The beginning of a time may fit another backup by the time of the answer.
+        if len(meant) == 1 and not meant[0].get("Cluster"):
+            which = meant[0]["ID"]
+        return f"Delete {what}{other} for good?"
+
     with failing("deleting backups"):
-        confirm_if_typed(lambda: f"Delete {what}{_of_other_cluster(client, volume_id, which)} for good?", yes=yes)
+        confirm_if_typed(question, yes=yes)
         parameters = {"backup": which, "all": "true" * is_all, "earlier": "true" * earlier, "damaged": "true" * damaged}
         parameters["cluster"] = cluster
-        if follow(client, begin(client, "DELETE", _path(volume_id), parameters), detach=detach):
+        answer = shown.send(lambda only: begin(client, "DELETE", _path(volume_id), parameters | only))
+        if follow(client, answer, detach=detach):
             echo(f"Deleted {what}")
 
 
-def _of_other_cluster(client: SyncClient, volume_id: str, which: str) -> str:
-    for row in client.get(_BACKUPS, volume_id=volume_id) if which else ():
+def _of_other_cluster(rows: list[dict[str, Any]], which: str) -> str:
+    for row in rows:
         if row.get("Cluster") and (row["Name"].endswith(f"/{which}") or row["ID"].startswith(which)):
             return f", which belongs to the other cluster {row['Cluster']},"
     return ""

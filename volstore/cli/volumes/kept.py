@@ -12,6 +12,7 @@ from typing import Any
 
 import click
 
+from volstore.cli import conditions
 from volstore.cli.volumes import bin_table, from_backup
 from volstore.cli.volumes.inconsistent import warn_of_snapshots
 from volstore.cli.volumes.operations import begin, detach_option, follow, secret_option
@@ -240,7 +241,7 @@ def empty(
         complain("Several disks have had the same ID, and all are meant unless --disk chooses one.")
     if must_ask:
         confirm(f"Destroy {len(rows)} disk(s) for good, those of {_names(rows)}?", yes=yes)
-    if failures := _destroy_all(client, rows, secrets, despite_snapshots=despite_snapshots):
+    if failures := _destroy_all(client, rows, secrets, despite_snapshots=despite_snapshots, was_asked=must_ask):
         raise Failed(f"{failures} disk(s) are still in the bin")
     if untouched := sorted(set(volume_ids) - {row["ID"] for row in rows}):
         raise Failed(f"Error emptying the bin: it has no deleted volume {', '.join(untouched)}")
@@ -254,7 +255,12 @@ def _names(rows: Sequence[bin_table.Row]) -> str:
 
 
 def _destroy_all(
-    client: SyncClient, rows: Sequence[bin_table.Row], secrets: dict[str, str], *, despite_snapshots: bool
+    client: SyncClient,
+    rows: Sequence[bin_table.Row],
+    secrets: dict[str, str],
+    *,
+    despite_snapshots: bool,
+    was_asked: bool,
 ) -> int:
     """Destroy the disks of these volumes, and return the number of failures. All operations are begun before the first
     is waited for, so that they run in parallel."""
@@ -263,13 +269,8 @@ def _destroy_all(
         which = {"namespace": row["Namespace"], "external_id": row["ExternalID"]}
         parameters = which | {"despite_snapshots": "true" * despite_snapshots}
         try:
-            # The delete of a kept volume begins no operation if its class has a bin.
-            for place in ("bin",) if row["InBin"] else ("kept", "bin"):
-                answer = begin(client, "DELETE", _path(row["ID"], place), parameters, secrets=secrets)
-                if answer["Operations"]:
-                    break
-            begun.append((row, answer))
-        except ClientError as error:
+            begun.append((row, _begin_to_destroy(client, row, parameters, secrets, was_asked=was_asked)))
+        except (ClientError, Failed) as error:
             complain(f'Error destroying the disk of volume "{row["ID"]}": {error}')
     for row, answer in begun:
         try:
@@ -280,6 +281,26 @@ def _destroy_all(
             destroyed += 1
             echo(f'Destroyed disk {row["ExternalID"]} of volume "{row["ID"]}"')
     return len(rows) - destroyed
+
+
+def _begin_to_destroy(
+    client: SyncClient, row: bin_table.Row, parameters: dict[str, str], secrets: dict[str, str], *, was_asked: bool
+) -> dict[str, Any]:
+    """The disk may have been restored, used and deleted again while the question was open, and then has other data."""
+
+    def traits(rows: Sequence[bin_table.Row]) -> conditions.Traits:
+        same = (one for one in rows if one["ExternalID"] == row["ExternalID"] and "CreateIndex" in one)
+        return next(({"CreateIndex": one["CreateIndex"]} for one in same), {})
+
+    def delete(place: str, only: dict[str, str]) -> dict[str, Any]:
+        return begin(client, "DELETE", _path(row["ID"], place), parameters | only, secrets=secrets)
+
+    shown = conditions.Shown(client, lambda: traits(bin_table.all_kept(client, row["ID"], namespace=row["Namespace"])))
+    if was_asked:
+        shown.note(traits([row]))
+    answer = shown.send(lambda only: delete("bin" if row["InBin"] else "kept", only))
+    # The delete of a kept volume begins no operation if its class has a bin.
+    return answer if answer["Operations"] or row["InBin"] else delete("bin", {})
 
 
 def for_each(names: Sequence[str], act: Callable[[str], None]) -> None:

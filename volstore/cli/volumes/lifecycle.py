@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from volstore.cli import conditions
 from volstore.cli.host_volumes import create_host_volume, delete_host_volume, host_volume_id, policy_override
 from volstore.cli.volumes import backups, from_backup, overview
 from volstore.cli.volumes.bin_table import kept_volumes
@@ -283,16 +284,26 @@ def _delete(
     if (kind or _kind_of(client, volume_id)) == "host":
         if secrets or detach or despite_snapshots:
             raise click.UsageError("--secret, --detach and --despite-snapshots are for CSI volumes")
-        confirm_if_typed(lambda: f'Delete the host volume "{volume_id}"?', yes=yes)
+
+        def question() -> str:
+            nonlocal volume_id  # The beginning of an ID may fit another volume by the time of the answer.
+            if len(found := _if_there(client, "/v1/volumes", type="host", prefix=volume_id) or []) == 1:
+                volume_id = found[0]["ID"]
+            return f'Delete the host volume "{volume_id}"?'
+
+        confirm_if_typed(question, yes=yes)
         volume_id = delete_host_volume(client, volume_id, force=force)
     elif force:
         forget = command_line("volume deregister --force", volume_id)
         raise click.UsageError(f"--force is for host volumes; to forget a CSI volume and keep its disk: {forget}")
     else:
         with failing("deleting volume"):
-            confirm_if_typed(lambda: _question_of_delete(client, volume_id), yes=yes)
+            shown = conditions.Shown(client, lambda: _traits_for_delete(client, volume_id))
+            confirm_if_typed(lambda: _question_of_delete(client, volume_id, shown.note()), yes=yes)
             parameters = {"despite_snapshots": "true" * despite_snapshots}
-            answer = once_unmounted(lambda: begin(client, "DELETE", path, parameters, secrets=secrets))
+            answer = once_unmounted(
+                lambda: shown.send(lambda only: begin(client, "DELETE", path, parameters | only, secrets=secrets))
+            )
             try:
                 if not follow(client, answer, detach=detach):
                     return
@@ -307,12 +318,17 @@ def _delete(
             tell_of_bin(client, volume_id)
 
 
-def _question_of_delete(client: SyncClient, volume_id: str) -> str:
+def _traits_for_delete(client: SyncClient, volume_id: str) -> conditions.Traits:
+    traits, facts = conditions.of_volume(client, volume_id), facts_if_known(client, volume_id)
+    return traits if facts is None else traits | {"KeepDeleted": facts["KeepDeleted"]}
+
+
+def _question_of_delete(client: SyncClient, volume_id: str, traits: conditions.Traits) -> str:
     """Word the question, which says what happens to the disk. A protected volume needs no question, because the server
     refuses its delete."""
     facts = facts_if_known(client, volume_id) or {}
-    if facts.get("KeepDeleted"):
-        fate = f"It stays in the bin for {format_duration(parse_duration(facts['KeepDeleted']))}."
+    if keep := traits.get("KeepDeleted"):
+        fate = f"It stays in the bin for {format_duration(parse_duration(keep))}."
     else:
         fate = "Its disk is destroyed for good."
     return "" if facts.get("Protected") else f'Delete volume "{volume_id}" with its data? {fate}'

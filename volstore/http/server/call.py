@@ -89,6 +89,8 @@ class Call(msgspec.Struct, frozen=True, gc=False):
     `commit.Pieces`."""
     only_if_absent: bool = False
     """True if the request has `If-None-Match: *`."""
+    is_further: bool = False
+    """True for a further command of the request, to which the request's condition doesn't apply."""
     remarks: list[str] = msgspec.field(default_factory=list)
     """The endpoint collects warnings for the answer here."""
     idempotency: Idempotency | None = None

@@ -3,7 +3,8 @@
 import { to, volumeAddress } from '../address.js'
 import { ask, attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
-import { action, confirm } from '../parts/action.js'
+import { action, confirm, underNewName } from '../parts/action.js'
+import { ABSENT, presentVolume, sameVolume } from '../parts/conditions.js'
 import { listing } from '../parts/listing.js'
 import { facts, namespaceTag, section, stateOf } from '../parts/pieces.js'
 import { byCause, problemList } from '../parts/problems.js'
@@ -45,10 +46,10 @@ function actions(backup, reverted) {
   )
 }
 
-/** @param {Row} backup @param {string} id @param {object} more */
-async function restore({ Namespace: namespace, ...backup }, id, more) {
+/** @param {import('../parts/conditions.js').Write} write @param {Row} backup @param {string} id @param {object} more */
+async function restore(write, { Namespace: namespace, ...backup }, id, more) {
   const body = { Backup: `${backup.SourceVolumeID}/${backup.ID}`, ...more }
-  await ask(`volume/csi/${segment(id)}/from-backup`, { method: 'PUT', query: { namespace, detach: true }, body })
+  await write(`volume/csi/${segment(id)}/from-backup`, { method: 'PUT', query: { namespace, detach: true }, body })
   location.hash = volumeAddress({ Namespace: namespace, ID: id })
 }
 
@@ -66,7 +67,8 @@ async function create(backup) {
     ],
     does: 'Create',
     danger: false,
-    act: (chosen) => restore(backup, chosen.id.trim(), { Class: chosen.class }),
+    about: ABSENT,
+    act: (chosen, write) => underNewName('id', restore(write, backup, chosen.id.trim(), { Class: chosen.class })),
   })
 }
 
@@ -81,11 +83,12 @@ const revert = (backup, id) =>
     ],
     does: 'Revert',
     typed: id,
-    act: () => restore(backup, id, { Revert: true }),
+    about: presentVolume(backup.Namespace, id),
+    act: (_, write) => restore(write, backup, id, { Revert: true }),
   })
 
-/** @param {{ID: string, Namespace: string}} volume @param {string} denied @param {boolean} isUrgent */
-export const backUpAction = ({ ID: id, Namespace: namespace }, denied, isUrgent) =>
+/** @param {import('../answers.js').AttachedVolumeView} volume @param {string} denied @param {boolean} isUrgent */
+export const backUpAction = ({ ID: id, Namespace: namespace, ...volume }, denied, isUrgent) =>
   action(
     'Back up now',
     denied,
@@ -95,7 +98,9 @@ export const backUpAction = ({ ID: id, Namespace: namespace }, denied, isUrgent)
         consequence: ['The backup is made just like a scheduled one, and this page shows its progress.'],
         does: 'Back it up',
         danger: false,
-        act: () => ask(`volume/csi/${segment(id)}/backup`, { method: 'PUT', query: { namespace, detach: true } }),
+        about: sameVolume(volume),
+        act: (_, write) =>
+          write(`volume/csi/${segment(id)}/backup`, { method: 'PUT', query: { namespace, detach: true } }),
       }),
     isUrgent ? 'main' : '',
   )

@@ -1,23 +1,27 @@
 /** The volumes that can be restored: deleted volumes in the bin, and deregistered volumes whose disks still exist. */
 
 import { volumeAddress } from '../address.js'
-import { ask, attempt, get, segment } from '../api.js'
+import { attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
+import { OWN, same } from '../parts/conditions.js'
 import { listing } from '../parts/listing.js'
 import { namespaceTag, section, stateOf } from '../parts/pieces.js'
 import { ago, local } from '../parts/time_ago.js'
 import { withDenials } from '../rights.js'
-import { bytes, counted } from '../words.js'
+import { bytes, counted, period } from '../words.js'
 import { DESPITE_SNAPSHOTS } from './lifecycle_actions.js'
 
 /** @typedef {import('../answers.js').KeptVolumeView & {denied: string}} Row */
 
 const DAMAGED = 'Files may be missing, as a delete of this disk was begun.'
 
-/** @param {Row} row @param {string} act @param {string} method @param {Record<string, string | boolean>} query */
-const send = (row, act, method, query) =>
-  ask(`volume/csi/${segment(row.ID)}/${act}`, {
+/**
+ * @param {import('../parts/conditions.js').Write} write @param {Row} row @param {string} act
+ * @param {string} method @param {Record<string, string | boolean>} query
+ */
+const send = (write, row, act, method, query) =>
+  write(`volume/csi/${segment(row.ID)}/${act}`, {
     method,
     query: { namespace: row.Namespace, external_id: row.ExternalID, ...query },
   })
@@ -41,8 +45,9 @@ const restore = (row) =>
     ],
     does: 'Restore',
     danger: false,
-    act: async ({ id }) => {
-      await send(row, 'restore', 'PUT', { new_id: id.trim() })
+    about: OWN,
+    act: async ({ id }, write) => {
+      await send(write, row, 'restore', 'PUT', { new_id: id.trim() })
       location.hash = volumeAddress({ Namespace: row.Namespace, ID: id.trim() })
     },
   })
@@ -52,18 +57,20 @@ const destroy = (row) =>
   confirm({
     title: `Delete the disk ${row.ExternalID}?`,
     consequence: [
-      row.InBin
-        ? h('b', {}, 'Its data are destroyed now. This can’t be undone.')
-        : h(
-            'b',
-            {},
-            'The disk goes to the bin if its class has a bin. Otherwise its data are destroyed now, for good.',
-          ),
+      h(
+        'b',
+        {},
+        row.KeepDeleted
+          ? `It stays in the bin for ${period(row.KeepDeleted)}. Then all its data are destroyed.`
+          : 'Its data are destroyed now. This can’t be undone.',
+      ),
     ],
     options: [DESPITE_SNAPSHOTS],
     does: 'Delete disk',
     typed: row.ID,
-    act: ({ despite }) => send(row, row.InBin ? 'bin' : 'kept', 'DELETE', { despite_snapshots: despite, detach: true }),
+    about: { ...same(row), KeepDeleted: row.KeepDeleted },
+    act: ({ despite }, write) =>
+      send(write, row, row.InBin ? 'bin' : 'kept', 'DELETE', { despite_snapshots: despite, detach: true }),
   })
 
 /** @param {Row} row */

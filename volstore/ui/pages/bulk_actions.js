@@ -1,14 +1,15 @@
 /**
  * Actions on the volumes that are selected in the list.
  *
- * Each volume gets a request of its own, so one refusal doesn't stop the others. A report then shows each volume's
- * outcome, and keeps following the operations that have begun.
+ * Each volume gets a request of its own, which applies only to the volume as it was selected. So one refusal doesn't
+ * stop the others. A report then shows each volume's outcome, and keeps following the operations that have begun.
  * The volumes for which the action failed stay selected.
  */
 
-import { ask, attempt, get, segment } from '../api.js'
+import { attempt, get, segment } from '../api.js'
 import { h, patch } from '../dom.js'
-import { action, confirm, modal } from '../parts/action.js'
+import { action, confirm, inWords, isUnderWay, modal, POLL_INTERVAL } from '../parts/action.js'
+import { OWN, sameVolume, writeIf } from '../parts/conditions.js'
 import { namespaceTag, stateOf } from '../parts/pieces.js'
 import { draw, show } from '../showing.js'
 import { bytes, counted, period } from '../words.js'
@@ -20,10 +21,10 @@ import { setProtected } from './volume_actions.js'
 /** @typedef {import('../answers.js').OperationView} VolumeOperation */
 /** @typedef {import('../words.js').State} State */
 /** @typedef {Map<string, FoundVolume>} Selection */
-/** @typedef {(volume: FoundVolume) => Promise<VolumeOperation | void>} Act Returns the operation that was begun. */
-
-/** Milliseconds between two requests for the state of the running operations. */
-const POLL_INTERVAL = 1000
+/**
+ * @typedef {(write: import('../parts/conditions.js').Write, volume: FoundVolume) => Promise<VolumeOperation | void>} Act
+ *   Returns the operation that was begun.
+ */
 
 const pathOf = (/** @type {FoundVolume} */ volume) => `volume/csi/${segment(volume.ID)}`
 
@@ -41,6 +42,7 @@ export const selectionBar = (selection, denied, readOnly) =>
     action('Set schedule', denied, () => schedule(selection)),
     action('Protect', readOnly, () => protect(selection, true)),
     action('Unprotect', readOnly, () => protect(selection, false)),
+    action('Deregister', readOnly, () => deregister(selection)),
     action('Delete', denied, () => destroy(selection), 'careful'),
     action('Clear', '', () => {
       selection.clear()
@@ -77,8 +79,11 @@ const snapshot = (selection) =>
     ],
     does: 'Take snapshots',
     danger: false,
+    about: OWN,
     act: async ({ ending }) =>
-      void report('Snapshots', selection, (volume) => beginSnapshot(volume, snapshotName(volume, ending.trim()))),
+      void report('Snapshots', selection, (write, volume) =>
+        beginSnapshot(write, volume, snapshotName(volume, ending.trim())),
+      ),
   })
 
 /** @param {Selection} selection */
@@ -89,9 +94,10 @@ const schedule = (selection) =>
     fields: scheduleFields(),
     does: 'Save',
     danger: false,
+    about: OWN,
     act: async (chosen) => {
       const set = scheduleSetter(chosen)
-      void report('Schedules', selection, async (volume) => void (await set(volume)))
+      void report('Schedules', selection, async (write, volume) => void (await set(write, volume)))
     },
   })
 
@@ -105,7 +111,26 @@ const protect = (selection, wanted) =>
     ],
     does: wanted ? 'Protect them' : 'Lift the protection',
     danger: !wanted,
-    act: async () => void report('Protection', selection, (volume) => setProtected(volume, wanted)),
+    about: OWN,
+    act: async () => void report('Protection', selection, (write, volume) => setProtected(write, volume, wanted)),
+  })
+
+/** @param {Selection} selection */
+const deregister = (selection) =>
+  confirm({
+    title: `Deregister ${counted(selection.size, 'volume')}?`,
+    consequence: [
+      'Nobody can claim these volumes until they are restored or registered again. Their disks and data stay.',
+      'A volume that is protected or in use is refused.',
+      names(selection),
+    ],
+    does: 'Deregister them',
+    typed: `deregister ${counted(selection.size, 'volume')}`,
+    about: OWN,
+    act: async () =>
+      void report('Deregister', selection, async (write, volume) => {
+        await write(pathOf(volume), { method: 'DELETE', query: { namespace: volume.Namespace } })
+      }),
   })
 
 /**
@@ -114,8 +139,11 @@ const protect = (selection, wanted) =>
  */
 async function timeInBin(volume) {
   const query = { namespace: volume.Namespace }
-  const [present, facts] = await Promise.all([get(pathOf(volume), query), get(`${pathOf(volume)}/facts`, query)])
+  const [present, facts, disk] = await Promise.all(
+    ['', '/facts', '/disk'].map((part) => get(pathOf(volume) + part, query)),
+  )
   if (present.ExternalID !== volume.ExternalID) throw new Error('It has another disk than when you selected it.')
+  if (!disk.CanDelete) throw new Error('Its plugin can’t delete its disk. Deregister it instead.')
   if (facts.Protected) throw new Error('It is protected.')
   if ([present.ReadClaims, present.WriteClaims, present.PastClaims].some((claims) => Object.keys(claims).length)) {
     throw new Error('It is in use.')
@@ -163,13 +191,14 @@ async function destroy(selection) {
     options: [{ ...DESPITE_SNAPSHOTS, label: 'Despite their snapshots' }],
     does: 'Delete volumes and data',
     typed: `delete ${counted(doomed.length, 'volume')}`,
+    about: OWN,
     act: async ({ despite }) =>
-      void report('Delete', selection, async (volume) => {
+      void report('Delete', selection, async (write, volume) => {
         const plan = plans.get(volume) ?? { error: new Error('It wasn’t selected when you confirmed.') }
         if (plan.error) throw plan.error
-        if ((await timeInBin(volume)) !== plan.value) throw new Error('Its time in the bin has changed meanwhile.')
+        const about = { KeepDeleted: plan.value }
         const query = { namespace: volume.Namespace, detach: true, despite_snapshots: despite }
-        return (await ask(`${pathOf(volume)}/delete`, { method: 'DELETE', query })).value.Operations[0]
+        return (await write(`${pathOf(volume)}/delete`, { method: 'DELETE', query, about })).value.Operations[0]
       }),
   })
 }
@@ -186,7 +215,7 @@ const failed = (why) => ({ tone: 'bad', word: 'Failed', why })
 /** @param {VolumeOperation | void} operation @returns {State} */
 function outcomeOf(operation) {
   if (!operation || operation.State === 'done') return { tone: 'ok', word: 'Done' }
-  if (['queued', 'assigned'].includes(operation.State)) return { tone: 'wait', word: 'Under way', why: operation.Error }
+  if (isUnderWay(operation)) return { tone: 'wait', word: 'Under way', why: operation.Error }
   return failed(operation.Error || `The operation is ${operation.State}.`)
 }
 
@@ -218,8 +247,11 @@ async function report(title, selection, act) {
   for (const row of rows) {
     if (!body.isConnected) break
     drawReport()
-    const { value: operation, error } = await attempt(act(row.volume))
-    Object.assign(row, { operation, state: error ? failed(error.message) : outcomeOf(operation) })
+    /** @type {import('../parts/conditions.js').Write} */
+    const write = (path, request) =>
+      writeIf(path, { ...request, about: { ...sameVolume(row.volume), ...request.about } })
+    const { value: operation, error } = await attempt(act(write, row.volume))
+    Object.assign(row, { operation, state: error ? failed(inWords(error)) : outcomeOf(operation) })
     if (row.state.tone !== 'bad') selection.delete(row.key)
   }
   drawReport()

@@ -9,9 +9,10 @@
  * shows the colleague's value. The parameter `cas` covers the moment between reading the class again and sending it.
  */
 
-import { ask, contact, get, segment } from '../api.js'
+import { contact, get, segment } from '../api.js'
 import { h } from '../dom.js'
-import { confirm } from '../parts/action.js'
+import { confirm, inField } from '../parts/action.js'
+import { same } from '../parts/conditions.js'
 import { bytes, parseSize, period } from '../words.js'
 import { PRUNING } from './schedules.js'
 
@@ -108,7 +109,8 @@ export function editClass(shown) {
     fields,
     does: 'Save',
     danger: false,
-    act: async (chosen) => {
+    about: same(shown),
+    act: async (chosen, write) => {
       const edited = fields.filter((field) => chosen[field.name] !== field.value)
       if (!edited.length) return
       /** @type {VolumeClass} */
@@ -123,9 +125,9 @@ export function editClass(shown) {
         const changes = overtaken.map(({ label, value }) => `“${label}” to ${value ? `“${value}”` : 'nothing'}`)
         throw new Error(`Somebody has just set ${changes.join(', and ')}. Save again to replace that with your value.`)
       }
-      for (const field of edited) field.set(row, chosen[field.name].trim())
+      for (const field of edited) inField(field.name, () => field.set(row, chosen[field.name].trim()))
       if (!row.SnapshotSchedule?.Every && !row.SnapshotSchedule?.Keep) row.SnapshotSchedule = null
-      await ask(path, { method: 'PUT', query: { cas: row.ModifyIndex }, body: row })
+      await write(path, { method: 'PUT', query: { cas: row.ModifyIndex }, body: row })
     },
   })
 }

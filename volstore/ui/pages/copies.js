@@ -1,9 +1,10 @@
 /** The copies of replicated volumes. The server judges each copy, and says which action would help it. */
 
 import { volumeAddress } from '../address.js'
-import { ask, attempt, get, segment } from '../api.js'
+import { attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
+import { OWN } from '../parts/conditions.js'
 import { namespaceTag, nodeLink, section, stateOf } from '../parts/pieces.js'
 import { ago } from '../parts/time_ago.js'
 import { unlessManagement } from '../rights.js'
@@ -80,9 +81,9 @@ const item = (volume, copy, title) =>
     ],
   )
 
-/** @param {Copies} volume @param {string} verb @param {object} body */
-const send = (volume, verb, body) =>
-  ask(`volume/csi/${segment(volume.ID)}/${verb}`, {
+/** @param {import('../parts/conditions.js').Write} write @param {Copies} volume @param {string} verb @param {object} body */
+const send = (write, volume, verb, body) =>
+  write(`volume/csi/${segment(volume.ID)}/${verb}`, {
     method: 'PUT',
     query: { namespace: volume.Namespace, external_id: volume.ExternalID },
     body,
@@ -99,7 +100,8 @@ const replace = (volume, copy) =>
     fields: [{ name: 'host', label: 'New host', hint: 'Leave it empty to let the servers choose.' }],
     does: 'Replace it',
     danger: false,
-    act: ({ host }) => send(volume, 'replace-copy', { Node: copy.NodeID, NewNode: host.trim() }),
+    about: OWN,
+    act: ({ host }, write) => send(write, volume, 'replace-copy', { Node: copy.NodeID, NewNode: host.trim() }),
   })
 
 /** @param {Copies} volume @param {Copy} copy */
@@ -109,5 +111,6 @@ const use = (volume, copy) =>
     consequence: [copy.Loss, h('b', {}, 'This can’t be undone.')],
     does: 'Accept the loss',
     typed: volume.ID,
-    act: () => send(volume, 'use-copy', { Node: copy.NodeID, Epoch: volume.Epoch, AcceptLoss: true }),
+    about: OWN,
+    act: (_, write) => send(write, volume, 'use-copy', { Node: copy.NodeID, Epoch: volume.Epoch, AcceptLoss: true }),
   })

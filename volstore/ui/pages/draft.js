@@ -3,6 +3,7 @@
 import { to, volumeAddress } from '../address.js'
 import { ask, attempt, get, Refused, segment } from '../api.js'
 import { confirm } from '../parts/action.js'
+import { OWN } from '../parts/conditions.js'
 import { draw } from '../showing.js'
 import { counted } from '../words.js'
 
@@ -91,6 +92,7 @@ export function submit() {
     ],
     does: `${verb} now`,
     danger: false,
+    about: OWN,
     act: async () => {
       /** @param {number} [cas] */
       const send = (cas) =>

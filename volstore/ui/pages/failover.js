@@ -1,9 +1,10 @@
 /** Does a dead host's service come back? The pause, fences and their devices, and a volume's holder and standbys. */
 
 import { to } from '../address.js'
-import { ask, attempt, get, segment } from '../api.js'
+import { attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
+import { presentVolume } from '../parts/conditions.js'
 import { head, nodeLink, nothing, section, stateOf, warning } from '../parts/pieces.js'
 import { paged } from '../parts/table.js'
 import { ago } from '../parts/time_ago.js'
@@ -81,7 +82,8 @@ const suspend = () =>
     consequence: ['No host is powered off until you resume it, so the services of a dead host stay down.'],
     fields: [{ name: 'reason', label: 'Reason' }],
     does: 'Pause',
-    act: ({ reason }) => ask('operator/failover', { method: 'PUT', body: { Paused: true, Reason: reason } }),
+    about: { Paused: false },
+    act: ({ reason }, write) => write('operator/failover', { method: 'PUT', body: { Paused: true, Reason: reason } }),
   })
 
 /** @param {PausedDeletes} deletes */
@@ -103,7 +105,8 @@ const resume = (deletes) =>
       ...(deletes.Count ? ['These disks and snapshots are destroyed:', deleteList(deletes)] : []),
     ],
     does: 'Resume',
-    act: () => ask('operator/failover', { method: 'PUT', body: { Paused: false } }),
+    about: { Digest: deletes.Digest },
+    act: (_, write) => write('operator/failover', { method: 'PUT', body: { Paused: false } }),
   })
 
 /** @param {FenceDevice} device @returns {State} */
@@ -228,8 +231,9 @@ export function move(volume, target) {
       'If the holder’s host is down, nothing moves until that host is back or fenced.',
     ],
     does: 'Move',
-    act: () =>
-      ask(`volume/csi/${segment(volume.ID)}/move`, {
+    about: presentVolume(volume.Namespace, volume.ID),
+    act: (_, write) =>
+      write(`volume/csi/${segment(volume.ID)}/move`, {
         method: 'PUT',
         query: { namespace: volume.Namespace },
         body: { NodeID: target.NodeID },

@@ -4,9 +4,10 @@
  */
 
 import { volumeAddress } from '../address.js'
-import { ask, attempt, get, segment } from '../api.js'
+import { attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
-import { confirm, tell } from '../parts/action.js'
+import { BadField, confirm, inField, tell, underNewName } from '../parts/action.js'
+import { ABSENT, same, sameVolume, presentVolume } from '../parts/conditions.js'
 import { bytes, parseSize, period } from '../words.js'
 
 /** @typedef {import('../answers.js').AttachedVolumeView} Volume */
@@ -72,16 +73,16 @@ export async function create({ namespace = 'default', volumeClass, snapshot }) {
     ],
     does: 'Create',
     danger: false,
-    act: async (chosen) => {
+    about: { ...ABSENT, SnapshotCreateIndex: snapshot?.CreateIndex },
+    act: async (chosen, write) => {
       const id = chosen.id.trim()
-      const size = chosen.size.trim() ? parseSize(chosen.size) : 0
-      const { value } = await ask(`${pathOf(id)}/create`, {
+      const size = chosen.size.trim() ? inField('size', () => parseSize(chosen.size)) : 0
+      const creating = write(`${pathOf(id)}/create`, {
         method: 'PUT',
-        // Without `if_missing`, a volume that has this ID would be changed.
-        query: { namespace: chosen.namespace, detach: true, if_missing: true },
+        query: { namespace: chosen.namespace, detach: true },
         body: { Volumes: [{ ID: id, Class: chosen.class, RequestedCapacityMin: size, SnapshotID: snapshot?.ID }] },
       })
-      if (!value.Operations.length) throw new Error(`Volume ${id} exists already; choose another ID.`)
+      await underNewName('id', creating)
       location.hash = volumeAddress({ Namespace: chosen.namespace, ID: id })
     },
   })
@@ -110,10 +111,11 @@ export function grow(volume) {
     ],
     does: 'Grow',
     danger: false,
-    act: async (chosen) => {
-      const size = parseSize(chosen.size)
-      if (size <= present) throw new Error(`It has ${bytes(present)} already; give a larger size.`)
-      await ask(`${pathOf(volume.ID)}/expand`, {
+    about: sameVolume(volume),
+    act: async (chosen, write) => {
+      const size = inField('size', () => parseSize(chosen.size))
+      if (size <= present) throw new BadField('size', `It has ${bytes(present)} already; give a larger size.`)
+      await write(`${pathOf(volume.ID)}/expand`, {
         method: 'PUT',
         query: { namespace: volume.Namespace, detach: true },
         body: { RequestedCapacityMin: size },
@@ -127,14 +129,17 @@ export const timeInName = () => new Date().toISOString().slice(0, 19).replace(/[
 /** @param {{ID: string}} volume @param {string} ending */
 export const snapshotName = (volume, ending) => `${volume.ID.slice(0, 100)}-${ending}`
 
-/** @param {{ID: string, Namespace: string}} volume @param {string} name @returns {Promise<VolumeOperation>} */
-export async function beginSnapshot(volume, name) {
-  const { value } = await ask('volumes/snapshot', {
+/**
+ * @param {import('../parts/conditions.js').Write} write @param {{ID: string, Namespace: string}} volume
+ * @param {string} name @returns {Promise<VolumeOperation>}
+ */
+export async function beginSnapshot(write, volume, name) {
+  const { value } = await write('volumes/snapshot', {
     method: 'PUT',
     query: { namespace: volume.Namespace, detach: true },
     body: { Snapshots: [{ SourceVolumeID: volume.ID, Name: name }] },
   })
-  if (!value.Operations.length) throw new Error(`Snapshot ${name} exists already; choose another name.`)
+  if (!value.Operations.length) throw new BadField('name', `Snapshot ${name} exists already; choose another name.`)
   return value.Operations[0]
 }
 
@@ -149,7 +154,8 @@ export function takeSnapshot(volume) {
     fields: [{ name: 'name', label: 'Name', needed: true, value: snapshotName(volume, timeInName()) }],
     does: 'Take snapshot',
     danger: false,
-    act: ({ name }) => beginSnapshot(volume, name.trim()),
+    about: sameVolume(volume),
+    act: ({ name }, write) => beginSnapshot(write, volume, name.trim()),
   })
 }
 
@@ -164,8 +170,9 @@ export function deleteSnapshot(snapshot) {
     ],
     does: 'Delete snapshot',
     typed: name,
-    act: () =>
-      ask('volumes/snapshot', {
+    about: same(snapshot),
+    act: (_, write) =>
+      write('volumes/snapshot', {
         method: 'DELETE',
         query: { namespace: snapshot.Namespace, plugin_id: snapshot.PluginID, snapshot_id: snapshot.ID, detach: true },
       }),
@@ -183,9 +190,13 @@ export function revert({ VolumeID: id, ...snapshot }) {
     ],
     does: 'Revert',
     typed: id,
-    act: async () => {
+    about: presentVolume(snapshot.Namespace, id).then((volume) => ({
+      ...volume,
+      SnapshotCreateIndex: snapshot.CreateIndex,
+    })),
+    act: async (_, write) => {
       const query = { namespace: snapshot.Namespace, detach: true }
-      await ask(`${pathOf(id)}/revert`, { method: 'PUT', query, body: { Snapshot: snapshot.ID } })
+      await write(`${pathOf(id)}/revert`, { method: 'PUT', query, body: { Snapshot: snapshot.ID } })
       location.hash = volumeAddress({ Namespace: snapshot.Namespace, ID: id })
     },
   })
@@ -216,8 +227,9 @@ export function destroy(volume, held, keep) {
     options: [DESPITE_SNAPSHOTS],
     does: 'Delete volume and data',
     typed: volume.ID,
-    act: ({ despite }) =>
-      ask(`${pathOf(volume.ID)}/delete`, {
+    about: { ...sameVolume(volume), KeepDeleted: keep },
+    act: ({ despite }, write) =>
+      write(`${pathOf(volume.ID)}/delete`, {
         method: 'DELETE',
         query: { namespace: volume.Namespace, detach: true, despite_snapshots: despite },
       }),

@@ -1,14 +1,15 @@
 /** How is the registry divided? */
 
 import { to } from '../address.js'
-import { ask, segment } from '../api.js'
+import { segment } from '../api.js'
 import { h } from '../dom.js'
-import { action, confirm } from '../parts/action.js'
+import { action, confirm, underNewName } from '../parts/action.js'
+import { ABSENT, same } from '../parts/conditions.js'
 import { listing } from '../parts/listing.js'
 import { unlessManagement } from '../rights.js'
 import { counted } from '../words.js'
 
-/** @typedef {{Name: string, Description: string}} Namespace */
+/** @typedef {{Name: string, Description: string, CreateIndex: number}} Namespace */
 
 export const namespaces = listing({
   title: 'Namespaces',
@@ -28,7 +29,7 @@ export const namespaces = listing({
       name: 'Action',
       right: true,
       cell: (namespace) =>
-        namespace.Name !== 'default' && action('Remove', unlessManagement(), () => remove(namespace.Name), 'small'),
+        namespace.Name !== 'default' && action('Remove', unlessManagement(), () => remove(namespace), 'small'),
     },
   ],
   actions: () => action('Create a namespace', unlessManagement(), make),
@@ -40,17 +41,20 @@ function make() {
     title: 'Create a namespace',
     consequence: ['It begins empty, and who may do what in it is up to the policies that name it.'],
     fields: [
-      { name: 'Name', label: 'Name' },
+      { name: 'Name', label: 'Name', needed: true },
       { name: 'Description', label: 'Description' },
     ],
     does: 'Create',
     danger: false,
-    act: (body) => ask('namespace', { method: 'PUT', body }),
+    about: ABSENT,
+    act: (chosen, write) =>
+      underNewName('Name', write('namespace', { method: 'PUT', body: { ...chosen, Name: chosen.Name.trim() } })),
   })
 }
 
-/** @param {string} name */
-function remove(name) {
+/** @param {Namespace} namespace */
+function remove(namespace) {
+  const name = namespace.Name
   confirm({
     title: `Remove namespace ${name}?`,
     consequence: [
@@ -59,6 +63,7 @@ function remove(name) {
     ],
     does: 'Remove it',
     typed: name,
-    act: () => ask(`namespace/${segment(name)}`, { method: 'DELETE' }),
+    about: same(namespace),
+    act: (_, write) => write(`namespace/${segment(name)}`, { method: 'DELETE' }),
   })
 }

@@ -1,10 +1,11 @@
 /** Which nodes are there, and what runs on them? */
 
 import { to, volumeAddress } from '../address.js'
-import { ask, attempt, get, segment } from '../api.js'
+import { attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { action, confirm } from '../parts/action.js'
+import { same } from '../parts/conditions.js'
 import { filter, listing } from '../parts/listing.js'
 import { dash, facts, head, linkButton, nodeLink, nothing, section, stateOf } from '../parts/pieces.js'
 import { ago } from '../parts/time_ago.js'
@@ -305,7 +306,8 @@ function nodeActions(found, host, why) {
             consequence: ['Its drain ends, and it may be given volumes from now on.'],
             does: 'End it',
             danger: false,
-            act: () => ask(`${path}/drain`, { method: 'DELETE' }),
+            about: same(found),
+            act: (_, write) => write(`${path}/drain`, { method: 'DELETE' }),
           }),
         )
       : action('Drain', why, () =>
@@ -317,7 +319,8 @@ function nodeActions(found, host, why) {
             ],
             does: 'Drain it',
             typed: name,
-            act: () => ask(`${path}/drain`, { method: 'PUT', body: { DrainSpec: { Deadline: 0 } } }),
+            about: same(found),
+            act: (_, write) => write(`${path}/drain`, { method: 'PUT', body: { DrainSpec: { Deadline: 0 } } }),
           }),
         ),
     host && !host.Fenced && action('Fence', unlessManagement(), () => fence(found.ID, name)),
@@ -328,7 +331,8 @@ function nodeActions(found, host, why) {
           consequence: ['It may have volumes again. Its node agent first gives up what was taken from it.'],
           does: 'End it',
           danger: false,
-          act: () => ask(`${path}/fence`, { method: 'DELETE' }),
+          about: same(found),
+          act: (_, write) => write(`${path}/fence`, { method: 'DELETE' }),
         }),
       ),
   ]
@@ -354,6 +358,9 @@ export function fence(id, name) {
     ],
     does: 'It is off: fence it',
     typed: name,
-    act: ({ force }) => ask(`${path}/fence`, { method: 'PUT', body: { Reason: 'said on the console', Force: force } }),
+    // The person has judged a node that was down, so its return refuses the fence, even with force.
+    about: get(path).then((node) => ({ ...same(node), Status: node.Status === 'down' ? 'down' : undefined })),
+    act: ({ force }, write) =>
+      write(`${path}/fence`, { method: 'PUT', body: { Reason: 'said on the console', Force: force } }),
   })
 }

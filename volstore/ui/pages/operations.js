@@ -1,7 +1,7 @@
 /** What are the plugins doing, at which step, and what went wrong? */
 
 import { to, volumeAddress } from '../address.js'
-import { ask, attempt, get, segment } from '../api.js'
+import { attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
 import { head, namespaceTag, nodeLink, nothing, section, stateOf, withCode } from '../parts/pieces.js'
@@ -117,8 +117,8 @@ function operation(row) {
   )
 }
 
-/** @param {{ID: string}} row */
-const end = (row) => ask(`operation/${segment(row.ID)}`, { method: 'DELETE' })
+/** @param {import('../parts/conditions.js').Write} write @param {{ID: string}} row */
+const end = (write, row) => write(`operation/${segment(row.ID)}`, { method: 'DELETE' })
 
 /** @param {VolumeOperation} row */
 const cancel = (row) =>
@@ -132,7 +132,8 @@ const cancel = (row) =>
     ],
     does: 'Cancel the operation',
     leaves: 'Let it run',
-    act: () => end(row),
+    about: { Leaked: false },
+    act: (_, write) => end(write, row),
   })
 
 /** @param {VolumeOperation} row */
@@ -151,7 +152,8 @@ const dismiss = (row) =>
     ],
     does: 'Dismiss',
     typed: row.ID,
-    act: () => end(row),
+    about: { Leaked: true },
+    act: (_, write) => end(write, row),
   })
 
 /** @param {Operation[]} calls @param {Record<string, string>} [names] Of nodes. */
@@ -192,7 +194,8 @@ function row(call, node) {
           consequence: ['This skips the plugin, and other nodes may attach the disk. Look at its provider first.'],
           does: 'It is detached',
           typed: call.ID,
-          act: () => end(call),
+          about: { NodeID: call.NodeID },
+          act: (_, write) => end(write, call),
         }),
       ),
   )

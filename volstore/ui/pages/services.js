@@ -1,9 +1,10 @@
 /** The list of services under `volstore run`: where each service runs, and which host would take over. */
 
 import { volumeAddress } from '../address.js'
-import { ask, segment } from '../api.js'
+import { segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
+import { presentVolume } from '../parts/conditions.js'
 import { listing } from '../parts/listing.js'
 import { dash, namespaceTag, nodeLink, stateOf } from '../parts/pieces.js'
 import { ago } from '../parts/time_ago.js'
@@ -40,8 +41,9 @@ function buttons({ VolumeID: id, Namespace: namespace, DesiredState: now, denied
         consequence: [effect],
         does,
         danger: name === 'stopped',
-        act: () =>
-          ask(`volume/csi/${segment(id)}/service`, { method: 'PUT', query: { namespace }, body: { State: name } }),
+        about: presentVolume(namespace, id),
+        act: (_, write) =>
+          write(`volume/csi/${segment(id)}/service`, { method: 'PUT', query: { namespace }, body: { State: name } }),
       }),
     ),
   )

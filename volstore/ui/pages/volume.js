@@ -177,7 +177,7 @@ function draw(data, at) {
     head([volume.ID, copying(volume.ID, 'the ID')], state, [
       ...fences,
       backUp,
-      ...volumeActions(volume, denied, data.own, !copies),
+      ...volumeActions(volume, denied, data.own, !copies, data.disk?.CanDelete),
     ]),
     problemList(belowDeadNodes(data.problems)),
     running,

@@ -1,9 +1,10 @@
 /** The actions on a volume, each with its consequences. */
 
 import { to } from '../address.js'
-import { ask, get, segment } from '../api.js'
+import { get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
+import { sameVolume } from '../parts/conditions.js'
 import { allocationsOf, short } from '../words.js'
 import { destroy, grow, takeSnapshot } from './lifecycle_actions.js'
 
@@ -21,7 +22,7 @@ const b = (/** @type {string} */ text) => h('b', {}, text)
 /** @typedef {import('../answers.js').FactsView} Facts */
 
 /** @param {Volume} volume @param {Denials} denied @param {Facts | undefined} facts */
-export function volumeActions(volume, denied, facts, hasSnapshots = true) {
+export function volumeActions(volume, denied, facts, hasSnapshots = true, canDelete = true) {
   const held = [volume.ReadClaims, volume.WriteClaims, volume.PastClaims].some((claims) => Object.keys(claims).length)
   const why = denied[LIFECYCLE] ?? ''
   const guarded = facts?.Protected ? 'It is protected: unprotect it first.' : ''
@@ -31,7 +32,7 @@ export function volumeActions(volume, denied, facts, hasSnapshots = true) {
     action('Change', denied[WRITE] ?? '', () => (location.hash = to(['register', volume.Namespace, volume.ID]))),
     facts && action(facts.Protected ? 'Unprotect' : 'Protect', denied[WRITE] ?? '', () => protect(volume, facts)),
     action('Deregister', denied[WRITE] || guarded, () => deregister(volume, held)),
-    action('Delete', why || guarded, () => destroy(volume, held, facts?.KeepDeleted ?? ''), 'careful'),
+    canDelete && action('Delete', why || guarded, () => destroy(volume, held, facts?.KeepDeleted ?? ''), 'careful'),
   ]
 }
 
@@ -42,15 +43,16 @@ function protect(volume, { Protected: lifts }) {
     consequence: [`The volume can${lifts ? '' : '’t'} be deleted, deregistered or reverted then.`],
     does: lifts ? 'Lift the protection' : 'Protect it',
     danger: lifts,
-    act: () => setProtected(volume, !lifts),
+    about: sameVolume(volume),
+    act: (_, write) => setProtected(write, volume, !lifts),
   })
 }
 
-/** @param {{ID: string, Namespace: string}} volume @param {boolean} wanted */
-export async function setProtected({ ID: id, Namespace: namespace }, wanted) {
+/** @param {import('../parts/conditions.js').Write} write @param {{ID: string, Namespace: string}} volume @param {boolean} wanted */
+export async function setProtected(write, { ID: id, Namespace: namespace }, wanted) {
   const path = `volume/csi/${segment(id)}/facts`
   const set = (/** @type {boolean | null} */ value) =>
-    ask(path, { method: 'PUT', query: { namespace }, body: { Protected: value } })
+    write(path, { method: 'PUT', query: { namespace }, body: { Protected: value } })
   await set(wanted || null)
   // Only a volume whose class is protected becomes an exception. The others go on following their class.
   if (!wanted && (await get(path, { namespace })).Protected) await set(false)
@@ -78,8 +80,12 @@ function deregister(volume, held) {
     does: 'Deregister',
     danger: held,
     typed: volume.ID,
-    act: async ({ force }) => {
-      await ask(`volume/csi/${segment(volume.ID)}`, { method: 'DELETE', query: { namespace: volume.Namespace, force } })
+    about: sameVolume(volume),
+    act: async ({ force }, write) => {
+      await write(`volume/csi/${segment(volume.ID)}`, {
+        method: 'DELETE',
+        query: { namespace: volume.Namespace, force },
+      })
       location.hash = to(['volumes'])
     },
   })
@@ -118,8 +124,9 @@ export function claimActions(volume, claim, denied, holder) {
         options: named ? [] : [FORCE],
         does: named ? 'Take it away' : 'Release it',
         typed: volume.ID,
-        act: ({ force }) =>
-          ask(`${path}/claim`, {
+        about: sameVolume(volume),
+        act: ({ force }, write) =>
+          write(`${path}/claim`, {
             method: 'PUT',
             query,
             body: {
@@ -141,7 +148,8 @@ export function claimActions(volume, claim, denied, holder) {
           ],
           does: 'Detach it',
           typed: volume.ID,
-          act: () => ask(`${path}/detach`, { method: 'DELETE', query: { ...query, node: claim.NodeID } }),
+          about: sameVolume(volume),
+          act: (_, write) => write(`${path}/detach`, { method: 'DELETE', query: { ...query, node: claim.NodeID } }),
         }),
       ),
   )

@@ -2,19 +2,61 @@
  * Actions: a button that explains why it is disabled, and a dialog that names the consequences.
  *
  * @typedef {import('../dom.js').Child} Child
+ * @typedef {import('./conditions.js').Condition} Condition
+ * @typedef {import('./conditions.js').Write} Write
  * @typedef {{name: string, label: string, value?: string, hint?: string, needed?: boolean, choices?: string[][]}} Field
  *   `choices`: values with their labels, if nothing else may be given.
  * @typedef {{title: string, consequence: Child[], does: string, leaves?: string, typed?: string, danger?: boolean,
- *   fields?: Field[], options?: {name: string, label: string, skips: string}[], act: (chosen: Record<string, any>) =>
- *   Promise<unknown>}} Question `does`, `leaves`: the buttons' texts. `typed`: a text to type before an action that
- *   can't be undone. `skips` of an option: what it leaves out. `act` gets the fields' texts, and whether each option
- *   was chosen.
+ *   fields?: Field[], options?: {name: string, label: string, skips: string}[],
+ *   about: Condition | Promise<Condition> | typeof OWN,
+ *   act: (chosen: Record<string, any>, write: Write) => Promise<unknown>}} Question
+ *   `does`, `leaves`: the buttons' texts. `typed`: a text to type before an action that can't be undone. `skips` of an
+ *   option: what it leaves out. `about`: what the dialog shows (conditions.js). `act` gets the fields' texts, whether
+ *   each option was chosen, and the function for its writes, which adds that condition.
  */
 
+import { attempt, get, Refused, segment, session } from '../api.js'
 import { h, patch } from '../dom.js'
 import { icon } from '../icons.js'
 import { show } from '../showing.js'
-import { visible } from '../words.js'
+import { capital, visible } from '../words.js'
+import { OWN, writeIf } from './conditions.js'
+
+/** Milliseconds between two requests for the state of a running operation. */
+export const POLL_INTERVAL = 1000
+
+/** An error in what was typed. The dialog shows it beside the field. */
+export class BadField extends Error {
+  /** @param {string} field The field's name. @param {string} message */
+  constructor(field, message) {
+    super(message)
+    this.field = field
+  }
+}
+
+/** What `read` returns. Its error becomes that of a field. @template T @param {string} field @param {() => T} read */
+export function inField(field, read) {
+  try {
+    return read()
+  } catch (error) {
+    throw new BadField(field, /** @type {Error} */ (error).message)
+  }
+}
+
+/**
+ * Wait for a create. If its condition fails, as it does for a name that is taken, the error is that of the name's field.
+ * @param {string} field @param {Promise<unknown>} creating
+ */
+export async function underNewName(field, creating) {
+  const { error } = await attempt(creating)
+  if (error) throw isOutdated(error) ? new BadField(field, inWords(error)) : error
+}
+
+/** Whether a write was refused because of its condition. @param {unknown} error */
+export const isOutdated = (error) => error instanceof Refused && error.reason === 'changed'
+
+/** @param {Error} error */
+export const inWords = (error) => (isOutdated(error) ? `${capital(error.message)}.` : error.message)
 
 /** @param {string} label @param {string} why Empty if it may be done. @param {() => void} act @param {string} [kind] */
 export function action(label, why, act, kind = '') {
@@ -27,7 +69,11 @@ export function action(label, why, act, kind = '') {
       'aria-disabled': why ? 'true' : null,
       title: why || null,
       'aria-description': why || null,
-      onclick: () => (why ? tell(`${label}: not allowed`, why) : act()),
+      onclick: (/** @type {MouseEvent} */ event) => {
+        if (event.detail > 1) return // A double click must not open two dialogs.
+        if (why) tell(`${label}: not allowed`, why)
+        else act()
+      },
     },
     label,
   )
@@ -45,10 +91,13 @@ export function tell(title, why) {
 /** Ask for confirmation. The dialog closes after success, and otherwise shows the error. @param {Question} question */
 export function confirm(question) {
   const { title, consequence, does, leaves = 'Cancel', typed = '', danger = true, act } = question
-  const { fields = [], options = [] } = question
-  let busy = false
+  const { fields = [], options = [], about } = question
+  if (!about) throw new Error(`The dialog “${title}” has no condition.`)
+  const condition = attempt(Promise.resolve(about === OWN ? undefined : about))
+  /** The attempt that is running, and whether it has sent a write. @type {{stop: AbortController, sent: boolean} | null} */
+  let running = null
   const entered = () => /** @type {HTMLInputElement | null} */ (form.querySelector('#typed'))?.value ?? ''
-  const ready = () => !busy && visible(entered()) === visible(typed)
+  const ready = () => !running && visible(entered()) === visible(typed)
   const button = /** @type {HTMLButtonElement} */ (h('button', { class: danger ? 'danger' : 'main' }, does))
   const problem = h('div', { role: 'alert' })
   const form = h(
@@ -77,13 +126,25 @@ export function confirm(question) {
         'div',
         { class: 'buttons' },
         // Without this an option has the focus, and Enter would confirm.
-        h('button', { type: 'button', autofocus: !typed && !fields.length, onclick: () => close() }, leaves),
+        h('button', { type: 'button', autofocus: !typed && !fields.length, onclick: leave }, leaves),
         button,
       ),
     ),
   )
   button.disabled = !ready()
   const close = modal(form)
+  form.closest('dialog')?.addEventListener('cancel', leave)
+
+  /**
+   * Cancel stops the attempt. But nobody can call back a write that has reached a server, so the dialog stays to say so.
+   * @param {Event} event
+   */
+  function leave(event) {
+    const doubt = 'Stopped. If the request had reached the server, it is carried out all the same: look at the page.'
+    running?.stop.abort(new Error(doubt))
+    if (running?.sent) event.preventDefault()
+    else close()
+  }
 
   /** @param {Event} event */
   async function submit(event) {
@@ -94,18 +155,78 @@ export function confirm(question) {
       ...fields.map(({ name }) => [name, given.get(name)]),
       ...options.map(({ name }) => [name, given.has(name)]),
     ])
-    busy = button.disabled = true
-    patch(problem)
-    try {
-      await act(chosen)
-      close()
-      await show()
-    } catch (error) {
-      busy = false
-      button.disabled = !ready()
-      patch(problem, h('p', { class: 'problem' }, icon('bad'), /** @type {Error} */ (error).message))
+    const mine = { stop: new AbortController(), sent: false }
+    running = mine
+    /** @type {Operation[]} */
+    const begun = []
+    /** @type {Write} */
+    async function write(path, request) {
+      const { value: shown, error } = await condition
+      if (error) throw error
+      mine.stop.signal.throwIfAborted()
+      mine.sent = true
+      const answer = await writeIf(path, { ...request, about: request.about ?? shown, signal: mine.stop.signal })
+      begun.push(...(answer.value?.Operations ?? []))
+      return answer
     }
+    button.disabled = true
+    complain()
+    const { error } = await attempt((async () => act(chosen, write))())
+    running = null
+    button.disabled = !ready()
+    if (!error) close()
+    else if (form.isConnected) complain(error)
+    else if (error !== mine.stop.signal.reason) tell(`${does}: failed`, inWords(error))
+    if (!error || mine.sent) await show()
+    for (const operation of begun) void tellOfFailure(does, operation)
   }
+
+  /**
+   * Show this error in place of the last one. What was typed stays.
+   * @param {Error & {link?: Child, fill?: Record<string, string>}} [error] `fill` has new texts for fields.
+   */
+  function complain(error) {
+    for (const input of form.querySelectorAll('input')) input.value = error?.fill?.[input.name] ?? input.value
+    for (const input of form.querySelectorAll('[aria-invalid]')) input.removeAttribute('aria-invalid')
+    const input = error instanceof BadField ? form.querySelector(`[name="${error.field}"]`) : null
+    if (input instanceof HTMLElement) {
+      input.setAttribute('aria-invalid', 'true')
+      input.after(problem)
+      input.focus()
+    } else form.querySelector('.ending')?.prepend(problem)
+    patch(
+      problem,
+      error &&
+        h('p', { class: 'problem' }, icon('bad'), h('span', {}, inWords(error), error.link && [' ', error.link])),
+    )
+  }
+}
+
+/** @typedef {import('../answers.js').OperationView} Operation */
+
+/** Whether the operation has yet to end. @param {Operation} operation */
+export const isUnderWay = (operation) => ['queued', 'assigned'].includes(operation.State)
+
+/**
+ * A dialog closes once its operation is in the log, and the plugin may fail later. So follow the operation, and show
+ * its first error, unless the page that is open by then shows that error itself.
+ * @param {string} does @param {Operation} operation
+ */
+async function tellOfFailure(does, operation) {
+  const owner = session()
+  while (isUnderWay(operation) && !operation.Error) {
+    await new Promise((resume) => setTimeout(resume, POLL_INTERVAL))
+    const { value, error } = await attempt(
+      get(`operation/${segment(operation.ID)}`, { namespace: operation.Namespace }),
+    )
+    if (session() !== owner || (error instanceof Refused && !error.passes)) return
+    operation = value ?? operation
+  }
+  if (!operation.Error || ['done', 'cancelled'].includes(operation.State)) return
+  await show()
+  if (document.querySelector('main')?.textContent?.includes(visible(operation.Error))) return
+  const goesOn = isUnderWay(operation) ? ' (It is tried again, and is listed under Operations.)' : ''
+  tell(`${does}: failed for ${operation.VolumeID}`, `${operation.Error}${goesOn}`)
 }
 
 /** @param {Field} field @param {number} place */
@@ -137,7 +258,24 @@ export function modal(...content) {
     title.id = `dialog-title-${(opened += 1)}`
     dialog.setAttribute('aria-labelledby', title.id)
   }
-  dialog.onclose = () => dialog.remove()
+  // A dialog belongs to the page that opened it, so Back closes it.
+  const address = location.hash
+  const leave = () => location.hash !== address && dialog.close()
+  addEventListener('hashchange', leave)
+  dialog.onclose = () => {
+    removeEventListener('hashchange', leave)
+    dialog.remove()
+  }
+  // The second half of the double click that has opened the dialog may land on any of its buttons.
+  let isClicked = false
+  const ignoreSecondHalf = (/** @type {MouseEvent} */ event) => {
+    isClicked ||= event.detail === 1
+    if (isClicked || event.detail < 2) return
+    event.preventDefault()
+    event.stopPropagation()
+  }
+  for (const name of /** @type {const} */ (['mousedown', 'click']))
+    dialog.addEventListener(name, ignoreSecondHalf, true)
   document.body.append(dialog)
   dialog.showModal()
   return () => dialog.close()

@@ -1,0 +1,104 @@
+"""A command changes only what its question has shown, whatever happens while the question is open."""
+
+import pytest
+
+from tests.cli.volumes.conftest import cluster, run
+from tests.http.conftest import quiet_log
+from volstore.cli import backups, main
+from volstore.cli.volumes import kept
+from volstore.cli_common import questions
+from volstore.client import HttpError, SyncClient
+
+__all__ = ["cluster", "quiet_log", "run"]
+
+
+@pytest.fixture
+def meanwhile(monkeypatch):
+    """Gives a function that says what happens between the next question and its answer, which is yes."""
+    for module in backups, kept, questions:
+        monkeypatch.setattr(module, "has_terminal", lambda: True)
+    monkeypatch.setattr(questions, "is_typed_by_hand", lambda: True)
+
+    def plan(*steps):
+        def answer(question, err):
+            for step in steps:
+                assert step() if callable(step) else main(step.split()) == 0
+            return True
+
+        monkeypatch.setattr("click.confirm", answer)
+
+    return plan
+
+
+@pytest.fixture(params=["upgraded", "of the last release"])
+def server(request, monkeypatch):
+    """A server of the last release refuses the parameter `if`, as tests/releases/test_side_by_side.py shows."""
+    ask = SyncClient.ask
+
+    def refusing(self, method, path, parameters, *more, **options):
+        if "if" in parameters:
+            raise HttpError(400, 'validation: the query parameter "if" means nothing here')
+        return ask(self, method, path, parameters, *more, **options)
+
+    if request.param != "upgraded":
+        monkeypatch.setattr(SyncClient, "ask", refusing)
+
+
+def take_the_bin():
+    SyncClient().put("/v1/class/fast", {"PluginID": "p", "DefaultSize": 2**20, "KeepDeleted": "0"})
+    return True
+
+
+@pytest.mark.parametrize("steps", [("volume delete db --yes", "volume create db --class fast"), (take_the_bin,)])
+async def test_a_delete_is_refused_for_another_volume_or_another_consequence(run, meanwhile, server, steps):
+    await run("create db --class fast")
+    meanwhile(*steps)
+    assert "so nothing was changed" in await run("delete db", code=1)
+    meanwhile("volume expand db --size 2MiB")
+    assert "Successfully deleted" in await run("delete db")
+
+
+async def test_a_disk_that_was_in_use_again_is_not_destroyed(run, cluster, meanwhile, server):
+    await run("create db --class fast")
+    await run("delete db --yes")
+    meanwhile("volume restore db", "volume delete db --yes")
+    assert "so nothing was changed" in await run("bin empty db", code=1)
+    assert len(cluster.driver.disks) == 1
+    meanwhile()
+    await run("bin empty db")
+    assert cluster.driver.disks == {}
+
+
+async def test_a_node_that_has_come_back_is_not_fenced_even_by_force(cli, cluster, meanwhile, server):
+    def set_status(status):
+        SyncClient().put("/v1/node/n1/status", {"Status": status})
+        return True
+
+    await cluster.admin("PUT", "/v1/node/n1/status", {"Status": "down"})
+    meanwhile(lambda: set_status("ready"))
+    refused = await cli("node", "fence", "--force", "n1")
+    assert (refused.code, "so nothing was changed" in refused.stderr) == (1, True)
+    meanwhile(lambda: set_status("down"))
+    assert (await cli("node", "fence", "--force", "n1")).code == 0
+
+
+async def test_a_class_that_has_changed_is_not_replaced(cli, cluster, meanwhile):
+    meanwhile(take_the_bin)
+    await cluster.admin("PUT", "/v1/class/fast", {"PluginID": "p", "SnapshotSchedule": {"Every": "1h", "Keep": "1d"}})
+    refused = await cli("class", "apply", "-", stdin=b'class "fast" { plugin_id = "p" }')
+    assert (refused.code, "since you read it" in refused.stderr) == (1, True), refused
+
+
+async def test_a_restore_that_would_remove_more_than_it_has_listed_is_refused(
+    cli, registries, meanwhile, monkeypatch, tmp_path
+):
+    registry, url = await registries()
+    monkeypatch.setenv("VOLSTORE_ADDR", url)
+    restore = ("operator", "snapshot", "restore", str(tmp_path / "backup.snap"))
+    assert (await cli("operator", "snapshot", "save", restore[-1])).code == 0
+    meanwhile("namespace apply newer")
+    refused = await cli(*restore)
+    assert (refused.code, "so nothing was changed" in refused.stderr) == (1, True), refused
+    assert registry.state.namespace("newer") is not None
+    meanwhile()
+    assert (await cli(*restore)).code == 0
