@@ -54,7 +54,7 @@ async def test_one_volume_comes_back_whole_and_nothing_else_changes(tmp_path: Pa
             await leader(session, [node])
             await add_plugin(session, node.url)
             api, address = Api(session, node.url), f"-address={node.url}"
-            await api.register("db", Context={"k": "v"}, Parameters={"p": "1"}, **SECRET)
+            await api.register("db", Context={"k": "v"}, Parameters={"p": "1"}, Meta={"owner": "o"}, **SECRET)
             await api.register("two", AccessMode="", AttachmentMode="", RequestedCapabilities=CAPABILITIES)
             facts = {"Failover": "manual", "SnapshotSchedule": "off", "Protected": False}
             await api.done("PUT", "volume/csi/db/facts", facts)

@@ -276,6 +276,7 @@ class KeptVolume(Row, frozen=True, kw_only=True):
     capacity: int = 0
     why: str = ""
     in_bin: bool = False
+    meta: dict[str, str] = {}
     protected: bool = False
     time: int = 0
     destroy_time: int = 0

@@ -30,7 +30,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta, Struct
 
-from volstore.protocol.volume_facts import FACTS
+from volstore.protocol.volume_facts import FACTS, LABELS
 
 SETUP, SAVE, RESTORE, PRUNE, CHECK = "backup-setup", "backup", "backup-restore", "backup-prune", "backup-check"
 KINDS = (SETUP, SAVE, RESTORE, PRUNE, CHECK)
@@ -244,8 +244,10 @@ class Report(Struct, frozen=True, kw_only=True):
 
 
 def settings_in(definition: dict[str, Any]) -> dict[str, str]:
-    """Take the volume's facts, what it inherited, and its plugin out of a record's definition."""
+    """Take the volume's facts, its labels, what it inherited, and its plugin out of a record's definition."""
     found = {fact.name: definition.get(fact.api_name) for fact in FACTS} | {PLUGIN: definition.get("PluginID")}
+    if labels := definition.get("Meta"):
+        found[LABELS] = msgspec.json.encode(labels).decode()
     if isinstance(inherited := definition.get(INHERITANCE), dict):
         found |= {INHERITED + name: value for name, value in inherited.items()}
     texts = {name: str(value).lower() if isinstance(value, bool) else value for name, value in found.items()}

@@ -89,6 +89,8 @@ FACTS = (
     BACKUP_EXCLUDE,
 )
 BY_NAME = {fact.name: fact for fact in FACTS}
+LABELS = "meta"
+"""Under this name, a volume's labels travel among its facts, as a JSON text. They are stored in the volume's row."""
 
 
 def pause_fault(words: str) -> str:

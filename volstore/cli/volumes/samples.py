@@ -37,6 +37,11 @@ mount_options {
   mount_flags = ["noatime"]
 }
 
+# Labels for people and for filters. The plugin doesn't get them.
+# meta {
+#   owner = "billing"
+# }
+
 # Values for the plugin. Secrets are never shown again.
 secrets {
   example_secret = "change-me"

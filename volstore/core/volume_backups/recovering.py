@@ -20,6 +20,7 @@ from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volume_backups import ownership, settings
 from volstore.core.volume_backups.rows import Repository
+from volstore.core.volumes import labels
 from volstore.core.volumes.rows import Volume, dates
 from volstore.protocol import volume_facts as facts
 from volstore.protocol.backup_jobs import INHERITED, PLUGIN
@@ -77,6 +78,12 @@ def noted(reported: Mapping[str, str]) -> dict[str, str]:
     """What a recovery keeps in its `facts` of the settings that its node has reported."""
     known = {name: value for name, value in sorted(reported.items()) if name in _REPORTED and len(value) <= _LONGEST}
     return known | {RECOVERS: facts.TRUE}
+
+
+def noted_labels(state: State, reported: Mapping[str, str]) -> dict[str, str]:
+    """What a recovery keeps in its `facts` of the labels that its node has reported."""
+    text = reported.get(labels.FACT, "")
+    return {labels.FACT: text} if state.has(levels.LABELS) and labels.is_valid_text(text) else {}
 
 
 def wanted(state: State, volume: Volume, saved: Mapping[str, str]) -> dict[str, str]:

@@ -33,7 +33,8 @@ from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volume_backups import catalogue, jobs, losses, recovering, saving
 from volstore.core.volume_backups.rows import Scratch
-from volstore.core.volumes.rows import Volume
+from volstore.core.volumes import labels
+from volstore.core.volumes.rows import Volume, labelled
 from volstore.protocol.backup_jobs import RESTORE, UNRESTORED_LIST, Report
 from volstore.protocol.volume_facts import BACKUP_SCHEDULE, FALSE, PROTECTED, SCHEDULE
 
@@ -103,7 +104,8 @@ def _written(state: State, job: lifecycle_rows.VolumeOperation, report: Report) 
     else:
         if recovering.is_recovery(state, job, row):
             job = lifecycle_rows.full_operation(job)
-            job = replace(job, facts=job.facts | recovering.noted(report.settings))
+            noted = recovering.noted(report.settings) | recovering.noted_labels(state, report.settings)
+            job = replace(job, facts=job.facts | noted)
         operations.requeue(state, replace(job, parameters=job.parameters | {"written": "true"}))
 
 
@@ -222,13 +224,18 @@ def _finish(state: State, row: Scratch, job: lifecycle_rows.VolumeOperation, scr
     recovered = recovering.possible(state, scratch, facts) if recovering.RECOVERS in facts else None
     state.recorder.begin(job.caller, FROM_BACKUP)
     state.recorder.name_backup((job.namespace, job.volume_id), backup)
+    meta = labels.of_text(facts.get(labels.FACT, labels.NONE))
     if volume is None:
         whole = replace(keeping.without_claims(scratch), id=job.volume_id, name=job.volume_id)
-        keeping.register_again(state, whole, facts if recovered is None else recovered)
+        keeping.register_again(
+            state, labelled(whole, meta) if meta else whole, facts if recovered is None else recovered
+        )
     else:
         disk = lifecycle_rows.CallResult(
             id=scratch.external_id, size=scratch.capacity, context=scratch.context, topologies=scratch.topologies
         )
+        if meta and not volume.meta:
+            volume = labelled(volume, meta)
         volume = reverting.swap_disk(
             state, volume, disk, snapshots_survive=lifecycle_rows.full_operation(job).snapshots_survive
         )

@@ -13,8 +13,9 @@ import msgspec
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.store.interning import remembering
 from volstore.core.volumes.rows import Volume, labelled
+from volstore.protocol.volume_facts import LABELS
 
-FACT = "meta"
+FACT = LABELS
 NONE = "{}"
 """With this text, a register removes all labels."""
 MOST, LONGEST_KEY, LONGEST_VALUE, MOST_BYTES = 256, 512, 4096, 32 * 1024
@@ -43,6 +44,14 @@ def size(labels: Mapping[str, str]) -> int:
 def form_refusal(volume_id: str, labels: Mapping[str, str]) -> Refusal | None:
     fault = _fault(labels)
     return Refusal(400, f"validation: the meta of volume {short(volume_id)} has {fault}") if fault else None
+
+
+def is_valid_text(text: str) -> bool:
+    """Whether a text that no server has made, such as one from a backup's record, may be used as FACT."""
+    try:
+        return not _fault(of_text(text))
+    except msgspec.DecodeError:
+        return False
 
 
 def _fault(labels: Mapping[str, str]) -> str:
