@@ -16,6 +16,7 @@ from tests.process.clusters import calm, loaded, more, quiet, registered
 from tests.process.upgrades import cluster, started, turned
 from tests.releases import trees
 from tests.releases.live_node import live_node, shape
+from volstore.client import Client, Connection, HttpError
 from volstore.core.store.levels import LEVEL
 
 NODE = "00000001-1111-2222-3333-000000000001"
@@ -241,6 +242,12 @@ async def test_a_server_with_a_new_fact_runs_beside_two_of_the_last_release(tmp_
             assert (status, "upgrade it" in text) == (503, True), text
         status, text = await write("v/claim", named := {"Holder": "web", "Mode": "write"})
         assert (status, "upgrade it" in text) == (503, True), text
+        status, text = await write("v", {"Volumes": [labelled := volume("v") | {"Meta": {"owner": "billing"}}]})
+        assert (status, "upgrade it" in text) == (503, True), text
+        assert (await write("v", {"Volumes": [volume("v") | {"Meta": {}}]}))[0] == 200
+        async with Client(Connection(servers[1].url)) as of_old_server:
+            with pytest.raises(HttpError, match="require_meta"):
+                await of_old_server.register(labelled)
         assert (await write("v/facts", {"Protected": True}))[0] == 200
         async with session.get(backups := f"{servers[0].url}/v1/operator/snapshot") as saved:
             backup = await saved.read()
@@ -251,6 +258,7 @@ async def test_a_server_with_a_new_fact_runs_beside_two_of_the_last_release(tmp_
         for server in servers[1:]:
             await turned(session, servers, server, new)
         assert (await write("v/facts", {"Note": "in time"}))[0] == 200
+        assert (await write("v", {"Volumes": [labelled]}))[0] == 200
         assert (await write("v/claim", named))[0] == 200
         async with session.put(backups, data=backup) as restored:
             assert restored.status == 200

@@ -517,6 +517,7 @@ export interface KeptVolumeView {
   InBin: boolean
   KeepDeleted: string
   Lost: boolean
+  Meta: Record<string, string>
   ModifyIndex: number
   Namespace: string
   OperationID: string

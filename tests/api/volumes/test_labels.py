@@ -80,6 +80,12 @@ async def test_bad_labels_refuse_the_whole_batch(site, meta, words):
     assert (site.registry.state.volume_count(), (await read(site))["Meta"]) == (2, OWNER)
 
 
+async def test_the_bin_shows_labels(site):
+    for id in "ab":
+        assert (await site.do("DELETE", f"/v1/volume/csi/{id}"))[0] == 200
+    assert [row.get("Meta") for row in await read(site, "/v1/volumes/kept")] == [OWNER, None]
+
+
 async def test_an_empty_meta_needs_no_upgraded_cluster(api):
     api.registry.state.level = FLOOR
     await api.report_node()

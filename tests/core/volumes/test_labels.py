@@ -31,6 +31,11 @@ def site():
     assert site.restored().state.digest() == site.state.digest()
 
 
+@pytest.mark.parametrize("text", ["", "[]", '{"owner": null}'])
+def test_a_text_without_labels_is_refused(site, text):
+    assert site.do(RegisterWithFacts(REGISTER, {KEY: {labels.FACT: text}})).status == 400
+
+
 def test_labels_need_level_15():
     assert level_of(labelling(OWNER)) == 15
 

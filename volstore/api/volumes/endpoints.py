@@ -14,7 +14,7 @@ from volstore.api.lifecycle import registering
 from volstore.api.volume_backups.yielding import make_way
 from volstore.api.volumes import cas, registers, views
 from volstore.api.volumes.body import REGISTER
-from volstore.api.volumes.facts import FactsByVolume, with_facts
+from volstore.api.volumes.facts import REQUIRE_META, FactsByVolume, with_facts
 from volstore.api.volumes.lists import ChangesView
 from volstore.api.volumes.other_disks import TellingOfOtherDisks
 from volstore.api.volumes.queries import ReadVolume, list_query
@@ -159,6 +159,7 @@ REGISTER_VOLUMES = http.Write(
     parameters=(
         http.NAMESPACE,
         registers.KEEP_SECRETS,
+        REQUIRE_META,
         cas.CAS,
         http.INDEX,
         http.WAIT,

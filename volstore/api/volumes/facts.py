@@ -34,6 +34,10 @@ from volstore.protocol.volume_facts import FACTS, FALSE, TRUE, Fact, for_the_api
 
 FactsByVolume = dict[Key, dict[str, str]]
 
+REQUIRE_META = http.Parameter(
+    "require_meta", "Makes a server of 0.7 refuse the request, which would otherwise ignore `Meta`.", http.BOOLEAN
+)
+
 _MISSING = "missing volume ID"
 _PAGE = 1000
 _READS = Right(http.READ_VOLUME)

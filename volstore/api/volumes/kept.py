@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import replace as replaced
 from operator import attrgetter
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from volstore.api.acl.views import go_duration
@@ -58,6 +58,7 @@ class KeptVolumeView(View):
     - `Damaged` says that a delete of the disk was begun, so files may be missing.
     - `KeepDeleted` is how long a delete would now leave the disk in the bin. It is empty if a delete would destroy it.
     - `Lost` says that the disk is replicated, and that both of its hosts have left the cluster.
+    - `Meta` has the volume's labels, and is absent if it has none.
     - `UsedBytes` is the space that the disk takes, or null if its plugin doesn't say.
     """
 
@@ -72,6 +73,7 @@ class KeptVolumeView(View):
     in_bin: bool
     keep_deleted: str
     lost: bool
+    meta: dict[str, str] | UnsetType
     modify_index: int
     namespace: str
     operation_id: str
@@ -96,6 +98,7 @@ def _view(state: State, row: KeptVolume, used: int | None = None) -> KeptVolumeV
         in_bin=row.in_bin,
         keep_deleted="" if row.in_bin else go_duration(time_in_bin(state, row.volume)),
         lost=state.replicas.of(row.volume) is not None and has_no_host(state, row.volume),
+        meta=row.volume.meta or UNSET,
         modify_index=row.modify_index,
         namespace=row.namespace,
         operation_id=destruction.id if destruction is not None else "",

@@ -153,6 +153,10 @@ def _labels_in(command: RegisterWithFacts) -> Iterator[tuple[Key, str]]:
     return ((key, values[labels.FACT]) for key, values in command.facts.items() if labels.FACT in values)
 
 
+def _labels_refusal(command: RegisterWithFacts) -> Refusal | None:
+    return next(filter(None, (labels.form_refusal(id, text) for (_, id), text in _labels_in(command))), None)
+
+
 def labelled(state: State, command: RegisterWithFacts) -> RegisterVolumes | RegisterAndExpand | CreateVolumes:
     """Return the command's register with the labels in its volumes, so that each row is written only once. The result
     can't go into the log. A volume that is yet to be created stays as it is, because its operation will store it."""
@@ -176,9 +180,8 @@ def changes_facts(state: State, command: RegisterWithFacts) -> bool:
 
 
 def facts_refusal(state: State, command: RegisterWithFacts) -> Refusal | None:
-    for (_, id), text in _labels_in(command):
-        if refusal := labels.form_refusal(id, labels.of_text(text)):
-            return refusal
+    if refusal := _labels_refusal(command):
+        return refusal
     for volume, values in _with_facts(state, command):
         if refusal := form_refusal(values) or disk_refusal(state, volume, values):
             return refusal
@@ -243,6 +246,8 @@ def _register_cost(state: State, command: RegisterWithFacts, most: int) -> int:
 
 
 def _register_quota(state: State, command: RegisterWithFacts, most_bytes: int) -> Refusal | None:
+    if _labels_refusal(command):
+        return None  # The applier refuses the command.
     quota = DECLARATIONS[type(command.register)].quota
     refusals = (
         _quota(state, SetFacts(volume.namespace, volume.id, values), most_bytes)

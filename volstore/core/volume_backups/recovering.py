@@ -83,7 +83,7 @@ def noted(reported: Mapping[str, str]) -> dict[str, str]:
 def noted_labels(state: State, reported: Mapping[str, str]) -> dict[str, str]:
     """What a recovery keeps in its `facts` of the labels that its node has reported."""
     text = reported.get(labels.FACT, "")
-    return {labels.FACT: text} if state.has(levels.LABELS) and labels.is_valid_text(text) else {}
+    return {labels.FACT: text} if state.has(levels.LABELS) and not labels.form_refusal("", text) else {}
 
 
 def wanted(state: State, volume: Volume, saved: Mapping[str, str]) -> dict[str, str]:

@@ -41,17 +41,13 @@ def size(labels: Mapping[str, str]) -> int:
     return len("".join((*labels, *labels.values())).encode())
 
 
-def form_refusal(volume_id: str, labels: Mapping[str, str]) -> Refusal | None:
-    fault = _fault(labels)
-    return Refusal(400, f"validation: the meta of volume {short(volume_id)} has {fault}") if fault else None
-
-
-def is_valid_text(text: str) -> bool:
-    """Whether a text that no server has made, such as one from a backup's record, may be used as FACT."""
+def form_refusal(volume_id: str, text: str) -> Refusal | None:
+    """Refuse a text of FACT that has no valid labels."""
     try:
-        return not _fault(of_text(text))
-    except msgspec.DecodeError:
-        return False
+        fault = _fault(of_text(text))
+    except msgspec.DecodeError, UnicodeError:
+        fault = "something else than keys with texts"
+    return Refusal(400, f"validation: the meta of volume {short(volume_id)} has {fault}") if fault else None
 
 
 def _fault(labels: Mapping[str, str]) -> str:
