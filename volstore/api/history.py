@@ -23,7 +23,7 @@ from volstore.api.volumes.lists import VOLUME
 from volstore.api.volumes.views import nobody, volume_view
 from volstore.api.volumes.watch import VolumeTopic
 from volstore.core.facts.values import advice
-from volstore.core.history.changes import BINNED, DELETED, FAILURE, NODE, RESTORED, TOKEN, USERS, Change
+from volstore.core.history.changes import BINNED, DELETED, FAILURE, NODE, RESTORED, SOURCE, TOKEN, USERS, Change
 from volstore.core.history.incidents import FAILOVER, incident_of
 from volstore.core.history.reading import AllChanges, Forgotten, as_of, changes_of, end_of, index_at
 from volstore.core.history.table import RESTORES
@@ -98,7 +98,7 @@ def _view(state: State, entry: VolumeChange) -> ChangeView:
     incident = incident_of(state, entry.key, change)
     fields = []
     for moved in change.fields:
-        if moved.name not in (USERS, FAILURE):
+        if moved.name not in (USERS, FAILURE, SOURCE):
             old, new = shown(moved) or (None, None)
             fields.append(FieldView(moved.name, new, old))
     return ChangeView(

@@ -12,8 +12,8 @@ from volstore.client import HttpError, KeptVolume, SyncClient
 __all__ = ["quiet_log"]
 
 
-async def history(cluster):
-    return [change["Summary"] for change in (await cluster.admin("GET", "/v1/volume/csi/db/history"))[1]]
+async def history(cluster, words="Summary", id="db"):
+    return [change[words] for change in (await cluster.admin("GET", f"/v1/volume/csi/{id}/history"))[1]]
 
 
 async def test_a_delete_is_undone_from_the_bin_until_that_is_emptied(run, cli, cluster):
@@ -65,6 +65,25 @@ async def test_a_revert_is_in_the_history(run, cluster):
     await run("revert db monday")
     assert (await history(cluster))[-1] == 'updated: external_id "pid-1" → "pid-3" (it was reverted to a snapshot)'
     assert (cluster.driver.disks["pid-3"].data, "reverted" in await run("bin list")) == ("monday's", True)
+
+
+async def test_the_history_names_each_source_and_the_deleted_snapshot_of_a_former_disk(run, cluster):
+    await run("create db --class fast")
+    await run("snapshot create db monday")
+    (snapshot,) = (await cluster.admin("GET", "/v1/snapshots"))[1]
+    for id, source in (("copy", {"SnapshotID": snapshot["ID"]}), ("twin", {"CloneID": "pid-1"})):
+        body = {"Volumes": [{"ID": id, "Class": "fast"} | source]}
+        status, answer = await cluster.admin("PUT", f"/v1/volume/csi/{id}/create", body)
+        assert status == 200, answer
+    await run("revert db monday")
+    await run("snapshot delete monday")
+    await run("delete twin")
+    await run("restore twin --as other")
+    assert (await history(cluster, "PlainSummary"))[-2:] == ["reverted to snapshot monday", "snapshot monday deleted"]
+    first = [(await history(cluster, "PlainSummary", id))[0] for id in ("copy", "twin", "other")]
+    assert first[:2] == ["created from snapshot monday", "created from volume db"]
+    assert first[2].startswith("restored from the disk pid-")
+    assert first[2].endswith(" of volume twin in the bin")
 
 
 @pytest.mark.parametrize(("kind", "is_detached"), [("freenas-nfs", True), ("zfs-generic-iscsi", True), ("", False)])

@@ -4,6 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.lifecycle.fleet import Fleet
+from volstore.api.events.summaries import change_words
+from volstore.core.history.reading import changes_of
 from volstore.core.kept.commands import RestoreVolume, RevertVolume
 from volstore.core.lifecycle.commands import DeleteSnapshot, DeleteVolume, TakeSnapshots, WantedSnapshot
 from volstore.core.lifecycle.rows import full_snapshot
@@ -25,6 +27,14 @@ def take(fleet, kinds, first=0):
         fleet.state.lifecycle.put_snapshot(replace(row, scheduled=kind != "h", ready=kind != "u"))
     for row in [row for row, kind in zip(rows, kinds, strict=True) if kind == "d"]:
         fleet.done(DeleteSnapshot("default", "p", row.id))
+
+
+def test_a_scheduled_snapshot_is_in_the_history_once_somebody_deletes_it():
+    fleet = Fleet()
+    fleet.create()
+    take(fleet, "d")
+    fleet.work()
+    assert change_words(changes_of(fleet.state, "default", "v")[-1]) == "snapshot 0 deleted"
 
 
 def due(fleet, seconds=1):

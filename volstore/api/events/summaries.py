@@ -220,6 +220,11 @@ def change_words(change: history_changes.Change, state: State | None = None) -> 
             return f"{'created from' if change.came else 'reverted to'} backup {backup}"
         unnamed = tuple(moved for moved in change.fields if moved.name != history_changes.BACKUP_NAME)
         return f"{change_words(msgspec.structs.replace(change, fields=unnamed))}: {backup}"
+    if source := history_changes.source_in(change):
+        if state is not None:
+            return f"{_ARRIVALS.get(change.cause, 'created')} from {source}" if change.came else f"reverted to {source}"
+        unnamed = tuple(moved for moved in change.fields if moved.name != history_changes.SOURCE)
+        return change_words(msgspec.structs.replace(change, fields=unnamed))
     if change.cause in _BESIDE and not (change.fields or change.came or change.gone):
         return _BESIDE[change.cause]
     if (

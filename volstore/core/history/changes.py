@@ -78,6 +78,8 @@ abnormal, how it is known that the host of the ended claims is off, the volume's
 taken or deleted."""
 BACKUP_NAME = "backup"
 """The name of a text like those above: a backup of the volume's data that was made, deleted or restored."""
+SOURCE = "source"
+"""The name of another such text: the snapshot, volume or kept disk from which the change gave the volume its data."""
 COPIES = "current_copies"
 """The name of another such text: the hosts on which a replicated volume has current copies."""
 FAILURE = "failure"
@@ -93,8 +95,8 @@ Users = dict[str, tuple[str, list[User]]]
 MOST_WITH_USERS = 3
 """For how many claims of one change the users are recorded."""
 _NOTED = frozenset(
-    (CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME, BACKUP_NAME, COPIES, FAILURE, SERVICE_STATE, USERS, *BY_NAME)
-)
+    (CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME, BACKUP_NAME, SOURCE, COPIES, FAILURE, SERVICE_STATE, USERS)
+).union(BY_NAME)
 _CLAIMS = ("read_claims", "write_claims", "past_claims")
 _UNTOLD = frozenset((*_CLAIMS, "create_index", "modify_index", "touch_index", "create_time", "modify_time"))
 """These fields aren't recorded as fields.
@@ -174,8 +176,14 @@ class ChangeContext(Frozen, frozen=True):
     proof: str = ""
 
 
-def _from_backup(name: str) -> tuple[FieldMoved, ...]:
-    return (FieldMoved(BACKUP_NAME, msgspec.Raw(_encode("")), msgspec.Raw(_encode(name))),)
+def origin_field(name: str, text: str) -> tuple[FieldMoved, ...]:
+    """Return the field, BACKUP_NAME or SOURCE, that says where a change has taken the volume's data from."""
+    return (FieldMoved(name, msgspec.Raw(_encode("")), msgspec.Raw(_encode(text))),)
+
+
+def source_in(change: Change) -> str:
+    """Return the text of the change's SOURCE, or ""."""
+    return next((text[1] for moved in change.fields if moved.name == SOURCE and (text := values(moved))), "")
 
 
 def backup_in(change: Change) -> str:
@@ -184,12 +192,10 @@ def backup_in(change: Change) -> str:
     return next((name[1] for name in names if name), "")
 
 
-def addition(context: ChangeContext, backup: str = "") -> bytes:
+def addition(context: ChangeContext, origin: tuple[FieldMoved, ...] = ()) -> bytes:
     """The encoded change that adds a volume. Fields with default values are left out."""
-    if backup:
-        return _encode(
-            (context.index, context.date, context.at, context.cause, context.who, True, _from_backup(backup))
-        )
+    if origin:
+        return _encode((context.index, context.date, context.at, context.cause, context.who, True, origin))
     return _encode((context.index, context.date, context.at, context.cause, context.who, True))
 
 
@@ -199,12 +205,12 @@ def difference(
     new: Volume | None,
     claimants: Collection[str] | None,
     users_of: Callable[[list[str]], Users] | None = None,
-    backup: str = "",
+    origin: tuple[FieldMoved, ...] = (),
 ) -> bytes | None:
     """Return the encoded change from `old` to `new`, or None if there is nothing to record.
 
     `claimants` is explained in `events.VolumeChanged`. If `users_of` is given, the users of the allocations whose
-    claims changed are recorded too. `backup` names the backup from which the volume has got its data.
+    claims changed are recorded too. `origin` is the result of `origin_field`, if the volume has got other data.
     """
     index, date, at, cause, who = context.index, context.date, context.at, context.cause, context.who
     if new is None:
@@ -220,8 +226,7 @@ def difference(
         return None
     if claims and users_of and (users := users_of([moved.allocation_id for moved in claims[:MOST_WITH_USERS]])):
         fields += _users_moved(users)
-    if backup:
-        fields += _from_backup(backup)
+    fields += origin
     if context.proof:
         fields += (FieldMoved(PROOF, msgspec.Raw(_encode("")), msgspec.Raw(_encode(context.proof))),)
     if more:

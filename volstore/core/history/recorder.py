@@ -47,7 +47,7 @@ def _users_of(state: Present, allocation_ids: list[str]) -> history_changes.User
 class Recorder:
     """Writes the changes of volumes into `table`. Call `begin` before each command is applied."""
 
-    __slots__ = ("_backups", "_caller", "_cause", "_context", "_failures", "bounds", "table")
+    __slots__ = ("_caller", "_cause", "_context", "_failures", "_origins", "bounds", "table")
 
     def __init__(self) -> None:
         self.table = Histories()
@@ -55,7 +55,7 @@ class Recorder:
         self._caller: Caller | None = None
         self._cause = history_changes.REQUEST
         self._context: history_changes.ChangeContext | None = None
-        self._backups: dict[tuple[str, str], str] = {}
+        self._origins: dict[tuple[str, str], tuple[history_changes.FieldMoved, ...]] = {}
         self._failures: dict[tuple[str, str], tuple[int, str]] = {}
 
     def bound(self, row: HistoryBounds) -> None:
@@ -80,7 +80,12 @@ class Recorder:
 
     def name_backup(self, key: tuple[str, str], name: str) -> None:
         """Name the backup from which the volume is about to get its data. Its next change records the name."""
-        self._backups[key] = name
+        self._origins[key] = history_changes.origin_field(history_changes.BACKUP_NAME, name)
+
+    def name_source(self, state: Present, key: tuple[str, str], words: str) -> None:
+        """Name any other source from which the volume is about to get its data. Its next change records the words."""
+        if words and state.has(levels.SOURCES_IN_HISTORY):
+            self._origins[key] = history_changes.origin_field(history_changes.SOURCE, words)
 
     @property
     def caller(self) -> Caller | None:
@@ -101,8 +106,8 @@ class Recorder:
         if self._failures and new is not None and (failure := self._failures.get((new.namespace, new.id))):
             context = replace(context, cause=failure[0], proof=failure[1])
         users_of = partial(_users_of, state) if state.has(levels.USERS_IN_HISTORY) else None
-        backup = self._backups.pop((volume.namespace, volume.id), "") if self._backups else ""
-        change = history_changes.difference(context, old, new, claimants, users_of, backup)
+        origin = self._origins.pop((volume.namespace, volume.id), ()) if self._origins else ()
+        change = history_changes.difference(context, old, new, claimants, users_of, origin)
         if change is not None:
             self.table.add((volume.namespace, volume.id), change, context.index, context.at, gone=new is None)
 
@@ -122,7 +127,7 @@ class Recorder:
         change = history_changes.addition(context)
         for volume in volumes:
             key = volume.namespace, volume.id
-            own = history_changes.addition(context, self._backups.pop(key, "")) if self._backups else change
+            own = history_changes.addition(context, self._origins.pop(key, ())) if self._origins else change
             self.table.add(key, own, context.index, context.at)
 
     def note(self, state: Present, key: tuple[str, str], name: str, old: str, new: str) -> None:
@@ -150,6 +155,8 @@ class Recorder:
                 change = history_changes.noted(context, {history_changes.FAILURE: ("", text)})
                 self.table.add(key, change, context.index, context.at)
         self._failures.clear()
+        if self._origins and state.has(levels.SOURCES_IN_HISTORY):
+            self._origins.clear()  # No snapshot of the state has these, so none may outlast its command.
 
     def users(self, state: Present, key: tuple[str, str], allocation_id: str) -> None:
         """Record that an allocation which claims the volume has new users, unless the command has changed the volume

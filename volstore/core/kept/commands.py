@@ -163,6 +163,9 @@ def _restore(state: State, command: RestoreVolume) -> Refusal | None:
     if refusal := _place_refusal(state, row, volume):
         return refusal
     state.kept.delete(row.id, state.index)
+    former = "" if volume.id == row.volume.id else f" of volume {row.volume.id}"
+    source = f"the disk {volume.external_id}{former}{' in the bin' if row.in_bin else ''}"
+    state.recorder.name_source(state, (volume.namespace, volume.id), source)
     keeping.register_again(state, volume, row.facts)
     return None
 

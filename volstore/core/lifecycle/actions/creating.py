@@ -353,6 +353,7 @@ def _register(
         topologies=result.topologies,
     )
     volume: Volume
+    state.recorder.name_source(state, (given.namespace, given.id), _source_words(state, given))
     if (reverted := reverting.volume_of(state, create)) is not None:
         volume = reverting.finish(state, reverted, create, result)
     else:
@@ -378,6 +379,17 @@ def _register(
     if state.has(levels.KNOWN_SIZES):
         create = replace(create, partner=_grow_if_too_small(state, create, volume))
     operations.end(state, replace(create, external_id=result.id, late_until=0), rows.DONE)
+
+
+def _source_words(state: State, given: Volume) -> str:
+    """Name the snapshot or the volume that a create has copied, or return "" for an empty disk."""
+    if given.snapshot_id:
+        snapshot = state.lifecycle.snapshot(given.plugin_id, given.snapshot_id)
+        return f"snapshot {given.snapshot_id if snapshot is None else snapshot.name}"
+    if not given.clone_id:
+        return ""
+    names = state.on_disk_in(given.plugin_id, given.clone_id, given.namespace)
+    return f"volume {names[0].id}" if names else f"the disk {given.clone_id}"
 
 
 def _with_life(

@@ -11,6 +11,7 @@ from msgspec.structs import asdict, replace
 from volstore.common.text import command_line
 from volstore.core.classes.use import snapshot_parameters
 from volstore.core.history.changes import SNAPSHOT_NAME
+from volstore.core.kept import snapshot_sources
 from volstore.core.kept.rows import Deletion, remember
 from volstore.core.lifecycle import guards, rows
 from volstore.core.lifecycle.actions import clean_ups
@@ -195,6 +196,21 @@ def _record(state: State, row: rows.VolumeSnapshot, old: str, new: str) -> None:
         state.recorder.note(state, (row.namespace, row.volume_id), SNAPSHOT_NAME, old, new)
 
 
+def _record_deletion(state: State, row: rows.VolumeSnapshot, operation_id: str = "") -> None:
+    """Note a deletion in the history of the volume that lists the snapshot, unless its schedule has pruned it."""
+    if not state.has(levels.SOURCES_IN_HISTORY):
+        _record(state, row, row.name, "")
+        return
+    volume = state.volume(row.namespace, snapshot_sources.volume_id(state, row))
+    if volume is None:
+        return
+    has_disk = volume.external_id == row.external_id and lives.has_source(state, row)
+    schedule = state.schedules.of(volume.namespace, volume.id)
+    is_pruned = bool(operation_id) and schedule is not None and schedule.dropping == operation_id
+    if (has_disk or volume.create_index < row.create_index) and not is_pruned:
+        state.recorder.facts(state, (volume.namespace, volume.id), {SNAPSHOT_NAME: (row.name, "")})
+
+
 def _source(state: State, snapshot: rows.VolumeSnapshot | rows.VolumeOperation) -> Volume | None:
     """The volume of which the snapshot is or was taken, if that volume is still registered with the same disk."""
     if (
@@ -336,7 +352,7 @@ def forget(state: State, row: rows.VolumeSnapshot) -> Refusal | None:
             text = f"snapshot {quoted(row.name)} has a pending operation: wait for {operation.id}, or cancel it"
             return Refusal(409, text)
     lifecycle.remove_snapshot(row, state.index)
-    _record(state, row, row.name, "")
+    _record_deletion(state, row)
     return None
 
 
@@ -346,7 +362,7 @@ def delete_succeeded(state: State, operation: rows.VolumeOperation, result: rows
         state.lifecycle.remove_snapshot(row, state.index)
         if state.has(levels.KEPT_VOLUMES):
             remember(state.deletions.snapshots, Deletion(row.plugin_id, row.id, state.index, state.stamp))
-        _record(state, row, row.name, "")
+        _record_deletion(state, row, operation.id)
         if row.may_return:
             again = replace(operation, call=rows.CUT_SNAPSHOT, parameters=row.parameters, late_until=row.late_until)
             clean_ups.begin(state, again)
