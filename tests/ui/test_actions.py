@@ -16,6 +16,7 @@ id        = "{id}"
 name      = "from a file"
 type      = "csi"
 plugin_id = "aws-ebs0"
+external_id = "disk-{id}"
 capability {{
   access_mode     = "single-node-writer"
   attachment_mode = "file-system"
@@ -31,6 +32,7 @@ def test_a_volume_is_registered_by_a_form_that_checks_as_one_types(page: Page) -
     page.get_by_role("button", name="Register", exact=True).click()
     expect(page.get_by_text("Choose the plugin that mounts it.")).to_be_visible()
     page.get_by_label("Plugin").select_option("aws-ebs0")
+    page.get_by_label("External ID").fill("disk-by-hand")
     page.get_by_label("Parameters").fill("type=gp3")
     page.get_by_label("Name", exact=True).press("Enter")
     page.get_by_role("button", name="Register now").click()
@@ -111,23 +113,23 @@ def test_deregistering_takes_the_volumes_own_name(page: Page) -> None:
     expect(page.get_by_text("No volume matches")).to_be_visible()
 
 
-def test_an_export_keeps_the_secrets_and_a_change_the_mount_options(page: Page) -> None:
+def test_a_change_keeps_the_secrets_and_the_mount_options_of_a_file(page: Page) -> None:
     more = 'mount_options { mount_flags = ["ro"] } topology_request { required { topology { segments { a = "b" } } } }'
-    for secrets in ('secrets { key = "k" }', "keep_secrets = true"):
-        page.goto("#/register")
-        page.get_by_label("Paste a volume file").fill(f"{FILE.format(id='kept')}{more} {secrets}")
-        expect(page.get_by_label("ID", exact=True)).to_have_value("kept")
-        with page.expect_response(lambda answer: answer.request.method == "PUT") as sent:
-            page.get_by_role("button", name="Register", exact=True).click()
-            page.get_by_role("button", name="Register now").click()
-        assert "secrets are removed" not in sent.value.json()["Warnings"]
-        expect(page.get_by_role("heading", level=1)).to_contain_text("kept")
+    page.goto("#/register")
+    page.get_by_label("Paste a volume file").fill(FILE.format(id="kept") + more + ' secrets { key = "k" }')
+    expect(page.get_by_label("Secrets")).to_have_value("key=k")
+    page.get_by_role("button", name="Register", exact=True).click()
+    page.get_by_role("button", name="Register now").click()
+    expect(page.get_by_role("heading", level=1)).to_contain_text("kept")
     page.goto("#/register/default/kept")
     page.get_by_label("Context").fill("tier=gold")
     with page.expect_response(lambda answer: answer.request.method == "PUT") as sent:
         page.get_by_role("button", name="Change it").click()
         page.get_by_role("button", name="Change now").click()
-    assert sent.value.json()["Volumes"][0]["MountOptions"]["MountFlags"] == ["[REDACTED]"]
+    assert sent.value.ok
+    assert page.request.get("/v1/volume/csi/kept").json()["MountOptions"]["MountFlags"] == ["[REDACTED]"]
+    assert page.request.get("/v1/volume/csi/kept/history").json()[-1]["Fields"][0]["Name"] == "context"
+    assert "secret" not in page.request.get("/v1/volume/csi/kept/history").text().lower()
 
 
 def test_a_change_keeps_all_that_the_form_does_not_show(page: Page) -> None:

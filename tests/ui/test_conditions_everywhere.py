@@ -6,7 +6,7 @@ from pathlib import Path
 import volstore.ui
 
 ROOT = Path(volstore.ui.__file__).parent
-MAY_ASK = {"api.js", "parts/conditions.js", "parts/login.js", "parts/session.js", "pages/draft.js"}
+MAY_ASK = {"api.js", "parts/conditions.js", "parts/login.js", "parts/session.js"}
 """Signing in and out changes no object that a dialog shows."""
 READS_BY_POST = ("'volumes/parse'", "'search/fuzzy'")
 

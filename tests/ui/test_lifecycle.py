@@ -91,7 +91,7 @@ def test_a_volume_is_protected_reverted_deleted_and_restored(page: Page, host: H
     submit(page, {"Type orders": "orders"})
     expect(state).to_have_text("Being reverted")
     host.answer()
-    expect(card(page, "Former disks")).to_contain_text(re.compile("reverted.*In the bin"))
+    expect(card(page, "Former disks")).to_contain_text(re.compile("reverted.*In the bin.*will be destroyed on"))
     fits_everybody(page, "reverted")
 
     press(head, "Delete")
@@ -124,7 +124,7 @@ def test_the_bin_shows_a_kept_volume_and_one_that_may_lack_files(page: Page, hos
     host.answer("FAILED_PRECONDITION", "a file is append-only")
     page.goto("#/bin?search=slip-")
     kept, torn = (page.get_by_role("row", name=id) for id in ("slip-kept", "slip-torn"))
-    expect(kept).to_contain_text(re.compile("deregistered.*Kept.*never"))
+    expect(kept).to_contain_text(re.compile("deregistered.*Kept.*stays until you delete it"))
     expect(torn).to_contain_text(re.compile("append-only.*Files may be missing"))
     fits_everybody(page, "bin-of-both")
 

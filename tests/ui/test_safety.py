@@ -97,6 +97,7 @@ def test_an_unknown_kind_shows_with_its_cure_and_all_is_well_only_without_any_ri
     safety = dict.fromkeys(page.request.get("/v1/volumes/safety").json(), 1) | {"FailedOver": []}
     page.route("**/v1/operator/health*", lambda route: route.fulfill(json=health))
     page.route("**/v1/volumes/safety*", lambda route: route.fulfill(json=safety))
+    page.route("**/v1/nodes?*", lambda route: route.fulfill(json=[]))  # Other tests leave nodes down.
     unknown = {"Kind": "flood", "Text": f"water in {HOSTILE}", "Cure": "Run `pump`.", "Effects": []}
     page.goto("#/")
     for causes, notices, backed_up, heading in (

@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+import json
+import os
+import re
+import subprocess
+import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
@@ -93,7 +98,7 @@ def test_a_token_shows_its_part_and_what_it_lacks_in_words_until_it_is_removed(v
     for_everybody(visitor)
     sign_in(visitor, made["SecretID"])
     expect(visitor.get_by_role("heading", level=1)).to_contain_text("db")
-    for name in "Take snapshot", "Grow", "Delete":
+    for name in "Take snapshot", "Grow", "Change":
         expect(visitor.get_by_role("button", name=name)).to_have_attribute("aria-disabled", "true")
     refused = visitor.get_by_role("button", name="Deregister")
     expect(refused).to_have_attribute("aria-disabled", "true")
@@ -116,6 +121,12 @@ def test_a_token_that_may_only_list_is_told_so_before_it_fills_a_form_or_waits(v
     expect(visitor.get_by_role("group", name="Selected volumes").locator("button:not([aria-disabled])")).to_have_text(
         ["Clear"]
     )
+    expect(visitor.get_by_role("link", name="Register")).to_have_count(0)
+    visitor.keyboard.press("Control+k")
+    expect(visitor.get_by_role("option", name="Dark theme")).to_be_visible()
+    expect(visitor.get_by_role("dialog")).not_to_contain_text(re.compile("Register|Create volume"))
+    visitor.mouse.click(2, 2)
+    expect(visitor.get_by_role("dialog")).to_have_count(0)
     visitor.goto("#/register")
     expect(visitor.get_by_role("main")).to_contain_text("Your token lacks csi-write-volume")
     visitor.goto("#/events")
@@ -127,9 +138,21 @@ def test_a_rule_that_a_policy_says_is_read_beside_its_name(visitor: Page, guarde
     sign_in(visitor, guarded.token)
     visitor.goto("#/access")
     visitor.get_by_role("link", name="readers").click()
-    expect(visitor.locator("pre")).to_be_visible()
+    expect(visitor.get_by_label("Rules of readers")).to_be_visible()
     for_everybody(visitor)
     expect(visitor.get_by_label("Rules of readers")).to_have_text(READERS)
+
+
+def test_the_commands_on_the_page_of_access_make_a_token_that_may_register(visitor: Page, guarded: Guarded) -> None:
+    visitor.goto("")
+    sign_in(visitor, guarded.token)
+    visitor.goto("#/access")
+    commands = [visitor.get_by_label(name, exact=True).inner_text() for name in ("Create a policy", "Create a token")]
+    script = f'volstore() {{ "{sys.executable}" -m volstore "$@"; }}\n' + "\n".join(commands) + " --json"
+    environment = os.environ | {"VOLSTORE_TOKEN": guarded.token}
+    printed = subprocess.check_output(["sh", "-ec", script], env=environment, text=True, timeout=120)
+    secret = json.loads(printed[printed.index("{") :])["SecretID"]
+    Guarded(guarded.url, secret).put("volumes", {"Volumes": [VOLUME]})
 
 
 def test_a_verdict_never_stands_beside_another_question(visitor: Page, guarded: Guarded) -> None:

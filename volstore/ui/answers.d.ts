@@ -439,6 +439,7 @@ export interface FoundVolumeView {
   ExternalID: string
   HeldOn: HolderView[] | null
   ID: string
+  Meta: Record<string, string>
   ModifyIndex: number
   ModifyTime: number
   Name: string

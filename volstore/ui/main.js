@@ -1,5 +1,6 @@
 /** The console starts here, with the page for each address. */
 
+import { lifecycleDenialAnywhere } from './rights.js'
 import { open } from './shell.js'
 import { accessPage } from './pages/access.js'
 import { allocation, allocations } from './pages/allocations.js'
@@ -54,5 +55,14 @@ open([
   { name: 'events', icon: 'events', title: 'Events', page: events },
   { name: 'access', icon: 'access', title: 'Access', page: accessPage },
   { name: 'namespaces', under: 'access', icon: 'namespaces', title: 'Namespaces', page: namespaces },
-  { name: 'register', under: 'volumes', unlisted: true, icon: '', title: 'Register', page: register, detail: change },
+  {
+    name: 'register',
+    under: 'volumes',
+    unlisted: true,
+    icon: '',
+    title: 'Register',
+    page: register,
+    detail: change,
+    denied: lifecycleDenialAnywhere,
+  },
 ])

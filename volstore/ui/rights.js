@@ -3,7 +3,7 @@
  * page says the same as a refusal.
  */
 
-import { get, Refused, segment, session } from './api.js'
+import { attempt, get, Refused, segment, session } from './api.js'
 import { access } from './parts/session.js'
 
 const KEPT = 30_000
@@ -38,8 +38,8 @@ async function ask(capability, namespace) {
   }
 }
 
-const MOST_ASKED = 10
-/** Namespaces. With more, a button that is for any of them stays enabled. */
+/** So many namespaces are asked about at once. */
+const TOGETHER = 10
 
 /** Why the token may not create, grow, snapshot or delete volumes; empty if it may. @param {string} namespace */
 export async function lifecycleDenial(namespace) {
@@ -55,8 +55,19 @@ export const writeDenialInAll = (namespaces) => inAll(namespaces, (namespace) =>
 
 /** @param {string[]} namespaces @param {(namespace: string) => Promise<string>} denialIn */
 async function inAll(namespaces, denialIn) {
-  const whys = namespaces.length > MOST_ASKED ? [] : await Promise.all(namespaces.map(denialIn))
-  return whys.every(Boolean) ? (whys[0] ?? '') : ''
+  for (let place = 0; place < namespaces.length; place += TOGETHER) {
+    const whys = await Promise.all(namespaces.slice(place, place + TOGETHER).map(denialIn))
+    if (!whys.every(Boolean)) return ''
+  }
+  return denialIn(namespaces[0] ?? 'default')
+}
+
+/** Why the token may create or register a volume in no namespace at all; empty if it may. */
+export async function lifecycleDenialAnywhere() {
+  if (!unlessManagement()) return ''
+  /** @type {{Name: string}[]} */
+  const namespaces = (await attempt(get('namespaces'))).value ?? []
+  return lifecycleDenialInAll(namespaces.map((namespace) => namespace.Name))
 }
 
 /**

@@ -155,6 +155,7 @@ function find() {
     kind: place.icon ? 'Page' : 'Action',
     sign: place.icon || 'plus',
     act: to(place.name ? [place.name] : []),
+    denied: place.denied,
   }))
   const looks = [
     ['System theme', ''],
@@ -162,14 +163,13 @@ function find() {
     ['Dark theme', 'dark'],
   ]
   // The actions on the object that is shown, with its name.
-  const here = [.../** @type {NodeListOf<HTMLElement>} */ (document.querySelectorAll('.head .actions button'))].map(
-    (button) => ({
-      label: button.textContent ?? '',
-      kind: document.querySelector('h1')?.textContent ?? '',
-      sign: 'on',
-      act: () => button.click(),
-    }),
-  )
+  const allowed = document.querySelectorAll('.head .actions button:not([aria-disabled])')
+  const here = [.../** @type {NodeListOf<HTMLElement>} */ (allowed)].map((button) => ({
+    label: button.textContent ?? '',
+    kind: document.querySelector('h1')?.textContent ?? '',
+    sign: 'on',
+    act: () => button.click(),
+  }))
   palette([
     ...pages,
     ...here,

@@ -16,7 +16,7 @@ async def prepare(api: Api) -> None:
     await api.report_node()
     await api.report_node("node-2", "sick", Healthy=False)
     await api.register("db-1", Name="Orders", ExternalID="vol-77", RequestedCapacityMin=5)
-    await api.register("db-2", Name="billing", RequestedCapacityMin=9)
+    await api.register("db-2", Name="billing", Meta={"team": "Red"}, RequestedCapacityMin=9)
     await api.register("web", PluginID="sick")
     await api.allocate("a1", "a2")
     assert (await api.claim("db-1", "a1", "write"))[0] == 200
@@ -50,6 +50,9 @@ def ids(answer: Any) -> list[str]:
         ("access_mode=single-node-writer", []),
         (f"search={'+'.join('db1orsevl7-')}", ["db-1"]),
         ("plugin_id=sic", ["web"]),
+        ("search=team%3Dre", ["db-2"]),
+        ("label=team%3DRed", ["db-2"]),
+        ("label=team%3DRe", []),
         ("plugin=sic", []),
         ("plugin=sick", ["web"]),
         ("plugin=plugin-id1&external_id=vol-77", ["db-1"]),

@@ -52,7 +52,12 @@ class TimeSlice:
 
 def searched_text(volume: Volume) -> str:
     """Return the text of a volume in which searches look."""
-    return f"{volume.id}\n{volume.name}\n{volume.external_id}".lower()
+    return "\n".join((volume.id, volume.name, volume.external_id, *labels_of(volume))).lower()
+
+
+def labels_of(volume: Volume) -> tuple[str, ...]:
+    """Return each label of a volume as NAME=VALUE."""
+    return tuple(map("=".join, volume.meta.items())) if volume.meta else ()
 
 
 class Block:

@@ -19,7 +19,7 @@ from msgspec import Struct
 
 from volstore.api.common.schemas import NODE_ID, PLUGIN_ID
 from volstore.api.common.views import View, encode
-from volstore.api.volumes.catalog import Block, TimeSlice, VolumeCatalog, in_blocks, searched_text
+from volstore.api.volumes.catalog import Block, TimeSlice, VolumeCatalog, in_blocks, labels_of, searched_text
 from volstore.api.volumes.lists import Page, rows_of_one_moment
 from volstore.api.volumes.overview import OverviewView, class_of, overview_of, usage_of, why_stuck
 from volstore.core import safety
@@ -65,13 +65,14 @@ SAFETY: dict[str, Callable[[State, Volume], bool]] = {
 
 
 class Wanted(Struct, frozen=True):
-    """What a search asks for. A volume matches if it has all `words` in its ID, name or external ID, and all bits of
-    `states`."""
+    """What a search asks for. A volume matches if it has all `words` in its ID, name, external ID or labels, and all
+    bits of `states`."""
 
     query: VolumeQuery
     allocation_id: str = ""
     plugin: str = ""
     external_id: str = ""
+    label: str = ""
     words: tuple[str, ...] = ()
     states: int = 0
     access_mode: str = ""
@@ -140,6 +141,8 @@ async def matching(
         if namespaces is not None and first == last and first not in namespaces:
             continue
         hits, column, taken = _hits(block, wanted.words), block.column(_traits), set()
+        if wanted.label:
+            hits = [hit and wanted.label in labels for hit, labels in zip(hits, block.column(labels_of), strict=True)]
         if passes is not None:
             hits = [hit and passes(volume) for hit, volume in zip(hits, block.rows, strict=True)]
         for traits, count in Counter(compress(column, hits)).items():
@@ -236,6 +239,7 @@ class FoundVolumeView(View):
     external_id: str
     held_on: list[HolderView] | None
     id: str
+    meta: dict[str, str]
     modify_index: int
     modify_time: int
     name: str
@@ -378,6 +382,7 @@ def _found(
         external_id=volume.external_id,
         held_on=holders,
         id=volume.id,
+        meta=volume.meta,
         modify_index=volume.modify_index,
         modify_time=modified,
         name=volume.name,
@@ -427,6 +432,7 @@ def _find(call: http.Call) -> FindVolumes:
             allocation_id=query.text("allocation_id"),
             plugin=query.text("plugin"),
             external_id=query.text("external_id"),
+            label=query.text("label"),
             words=words,
             states=_states(query),
             access_mode=query.text("access_mode"),
@@ -462,7 +468,8 @@ FIND = http.Read(
     answer=FoundVolumesView,
     parameters=(
         http.NAMESPACE,
-        http.Parameter("search", "Only volumes with all these words in ID, name or external ID, in any case."),
+        http.Parameter("search", "Only volumes with all these words in ID, name, external ID or labels, in any case."),
+        http.Parameter("label", "Only volumes with exactly this label, written as NAME=VALUE."),
         http.Parameter(
             "state", "Only volumes in all of these states: in-use, free, releasing, unschedulable; with commas."
         ),

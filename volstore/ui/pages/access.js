@@ -4,8 +4,9 @@ import { present, to } from '../address.js'
 import { ask, attempt, get, Refused, segment } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
-import { failure, head, linkButton, nothing, section, stateOf } from '../parts/pieces.js'
+import { brokenPart, failure, head, linkButton, nothing, section, stateOf } from '../parts/pieces.js'
 import { access } from '../parts/session.js'
+import { forShell, serverAddress, snippet } from '../parts/snippets.js'
 import { local } from '../parts/time_ago.js'
 import { adjust } from '../showing.js'
 import { short } from '../words.js'
@@ -78,6 +79,7 @@ function draw({ policies, roles, tokens, why, opened, asked }, at) {
         ? 'Yours is a management token: it may do everything.'
         : `You are signed in as ${access.name || 'nobody'}.`,
     ),
+    brokenPart([policies, roles, tokens]),
     section(
       'May this token do that?',
       tester(tokens.value?.value ?? [], at),
@@ -99,7 +101,26 @@ function draw({ policies, roles, tokens, why, opened, asked }, at) {
         ),
       ),
     tokens.value?.next && h('p', {}, linkButton('More tokens', to(['access'], { from: tokens.value.next }))),
+    commands(),
   ]
+}
+
+/** The console creates neither policies nor tokens, so it shows the commands that do. */
+function commands() {
+  const command = (/** @type {string} */ verb) => `volstore acl ${verb} --address=${forShell(serverAddress())}`
+  const rules = ['namespace "default" { policy = "write" }', 'plugin { policy = "read" }']
+  return section(
+    'Create a policy or a token',
+    h(
+      'p',
+      { class: 'lead' },
+      'These commands need a management token in ',
+      h('code', {}, 'VOLSTORE_TOKEN'),
+      '. The example lets ann manage the volumes of the namespace default. Choose your own names, because a policy replaces any policy of the same name.',
+    ),
+    snippet('Create a policy', [`${command('policy apply')} storage - <<'END'`, ...rules, 'END'].join('\n'), true),
+    snippet('Create a token', `${command('token create')} --name=ann --policy=storage --ttl=24h`, true),
+  )
 }
 
 /** @param {Token[]} tokens @param {Address} at */

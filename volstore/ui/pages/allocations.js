@@ -5,7 +5,7 @@ import { attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { listing } from '../parts/listing.js'
-import { facts, head, namespaceTag, nodeLink, nothing, section, stateOf } from '../parts/pieces.js'
+import { facts, head, namespaceTag, nodeLink, nothing, rest, section, stateOf } from '../parts/pieces.js'
 import { capital, counted, short } from '../words.js'
 
 /** @typedef {import('../answers.js').AllocationView} Allocation */
@@ -36,8 +36,7 @@ export const allocations = listing({
     ]),
   ),
   key: (/** @type {Allocation} */ row) => row.ID,
-  answer: (rows, more) =>
-    `${counted(rows.length, 'allocation')}${more ? ' on this page' : ''}${rows.length > 1 ? ', the newest first' : ''}.`,
+  answer: (rows) => `${counted(rows.length, 'allocation')}${rows.length > 1 ? ', the newest first' : ''}.`,
   columns: [
     {
       name: 'Allocation',
@@ -99,6 +98,13 @@ function draw({ found, held }) {
                 ),
               )
             : nothing('None', 'It has claimed nothing, or has released it.'),
+          held &&
+            held.Total > held.Volumes.length &&
+            rest(
+              `Only ${held.Volumes.length} of ${held.Total} are shown.`,
+              'All its volumes',
+              to(['volumes'], { allocation_id: found.ID }),
+            ),
         ),
       ),
       h(

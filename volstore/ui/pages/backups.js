@@ -1,12 +1,12 @@
 /** The backups of volumes' data: all of them, those of one volume, and their restores. */
 
-import { to, volumeAddress } from '../address.js'
+import { present, to, volumeAddress } from '../address.js'
 import { ask, attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm, underNewName } from '../parts/action.js'
 import { ABSENT, presentVolume, sameVolume } from '../parts/conditions.js'
 import { listing } from '../parts/listing.js'
-import { facts, namespaceTag, section, stateOf } from '../parts/pieces.js'
+import { facts, namespaceTag, rest, section, stateOf } from '../parts/pieces.js'
 import { byCause, problemList } from '../parts/problems.js'
 import { ago, local } from '../parts/time_ago.js'
 import { withDenials } from '../rights.js'
@@ -140,11 +140,22 @@ function targetCard(target) {
 /** @param {Row[]} rows @param {AbortSignal} signal */
 async function above(rows, signal) {
   /** @type {{Name: string}[]} */
-  const first = (await attempt(get('namespaces', {}, signal))).value?.slice(0, NAMESPACES) ?? []
+  const all = (await attempt(get('namespaces', {}, signal))).value ?? []
+  const { query } = present()
+  const first = query.all ? all : all.slice(0, NAMESPACES)
   const names = new Set(['default', ...first.map((row) => row.Name), ...rows.map((row) => row.Namespace)])
   const targets = [...names].map((namespace) => attempt(get('volumes/backups/target', { namespace }, signal)))
   const [causes, ...found] = await Promise.all([problems(signal), ...targets])
-  return () => [problemList(causes), found.map(({ value }) => value && targetCard(value))]
+  return () => [
+    problemList(causes),
+    found.map(({ value }) => value && targetCard(value)),
+    first.length < all.length &&
+      rest(
+        `Only the targets of ${names.size} namespaces were looked up.`,
+        'Show all',
+        to(['backups'], { ...query, all: 'true' }),
+      ),
+  ]
 }
 
 export const backups = listing({
@@ -153,10 +164,11 @@ export const backups = listing({
   from: 'volumes/backups',
   query: { namespace: '*', sort: 'time', reverse: true },
   search: ['Name', 'VolumeID'],
+  exact: { volume_id: 'Volume', namespace: 'Namespace' },
   completed: withDenials,
   above,
   key: (/** @type {Row} */ backup) => `${backup.Namespace} ${backup.ID}`,
-  answer: (rows, more) => `${counted(rows.length, 'backup')}${more ? ' on this page' : ''}, newest first.`,
+  answer: (rows) => `${counted(rows.length, 'backup')}, newest first.`,
   columns: [
     { name: 'Backup', cell: (backup) => [described(backup), h('small', {}, namespaceTag(backup.Namespace))] },
     { name: 'Actions', buttons: true, cell: (backup) => actions(backup, backup.VolumeID) },
@@ -187,7 +199,12 @@ export const backupsCard = ({ rows, more, schedule }, id) =>
         { class: 'entries' },
         rows.map((backup) => h('li', { key: backup.ID }, described(backup), actions(backup, schedule && id))),
       ),
-    more && h('p', {}, h('a', { href: to(['backups'], { search: id }) }, 'All its backups')),
+    more &&
+      rest(
+        `Only the newest ${LATEST} are shown.`,
+        'All its backups',
+        to(['backups'], { volume_id: id, namespace: rows[0].Namespace }),
+      ),
   )
 
 /** @param {import('../answers.js').BackupScheduleView} schedule */

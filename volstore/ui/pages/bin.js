@@ -85,11 +85,14 @@ const actions = (row) =>
 /** @param {Row} row */
 function fate(row) {
   if (row.OperationID) return stateOf({ tone: 'wait', word: 'Being destroyed' })
-  const when = row.DestroyTime ? local(new Date(row.DestroyTime / 1e6)).slice(0, 16) : 'never'
+  const due = new Date(row.DestroyTime / 1e6)
+  const when = `${due.getTime() > Date.now() ? 'will be' : 'was due to be'} destroyed on ${local(due).slice(0, 16)}`
   return stateOf({
     tone: row.Error || row.Damaged ? 'warn' : 'idle',
     word: row.InBin ? 'In the bin' : 'Kept',
-    why: [`destroyed: ${when}`, row.Error, row.Damaged && DAMAGED].filter(Boolean).join('. '),
+    why: [row.DestroyTime ? when : 'stays until you delete it', row.Error, row.Damaged && DAMAGED]
+      .filter(Boolean)
+      .join('. '),
   })
 }
 

@@ -1,152 +1,180 @@
-/** The volume that somebody writes. It has the API's fields, so those that the form doesn't show aren't lost. */
+/**
+ * The volume that somebody writes in the form, and what is wrong with it.
+ *
+ * A draft keeps what the user has typed apart from its base, which is the volume of a file or the registered volume. So
+ * the base can change under the form, and neither the typed text nor a field that the form doesn't show is lost.
+ *
+ * @typedef {Record<string, any>} Volume A volume with the API's fields.
+ */
 
-import { to, volumeAddress } from '../address.js'
-import { ask, attempt, get, Refused, segment } from '../api.js'
-import { confirm } from '../parts/action.js'
-import { OWN } from '../parts/conditions.js'
-import { draw } from '../showing.js'
-import { counted } from '../words.js'
+import { visible } from '../words.js'
 
-/** @typedef {Record<string, any>} Draft */
+/** The form's fields that are maps, with a line for each entry. */
+export const MAPS = ['Meta', 'Secrets', 'Parameters', 'Context']
+const TEXTS = ['ID', 'Name', 'Namespace', 'ExternalID', 'PluginID']
+const MODES = ['AccessMode', 'AttachmentMode']
+const FIELDS = [...TEXTS, ...MODES, ...MAPS]
 
-export const MAPS = ['Secrets', 'Parameters', 'Context']
-
-/** The draft, and the session and address that it belongs to. */
-export const writing = {
-  of: '',
-  /** @type {Draft} */ draft: {},
-  /** The maps as typed text, one line for each entry. @type {Record<string, string>} */ lines: {},
-  /** Volumes of a file with more than one. @type {Draft[]} */ many: [],
-  /** The registered volume with the draft's ID. @type {Draft | null} */ there: null,
-  source: '',
-  sourceProblem: '',
-  tried: false,
+const BLANK = {
+  Namespace: 'default',
+  RequestedCapabilities: [{ AccessMode: 'single-node-writer', AttachmentMode: 'file-system' }],
 }
 
-// A change begins with the volume as it is now, not as it was at the last visit.
-addEventListener('hashchange', () => writing.there && (writing.of = ''))
-
-/** @param {Record<string, string> | null} map */
-const asLines = (map) =>
-  Object.entries(map ?? {})
-    .map((pair) => pair.join('='))
-    .join('\n')
-
-/** Only these maps are read from their lines, which can't hold values of several lines. */
-const edited = () => MAPS.filter((name) => writing.lines[name] !== asLines(writing.draft[name]))
-
-/** @param {Draft} draft */
-export function begin(draft) {
-  const lines = Object.fromEntries(MAPS.map((name) => [name, asLines(draft[name])]))
-  Object.assign(writing, { draft, lines, many: [], tried: false })
-}
-
-/** The fields that a change must repeat, or may set. The server knows redacted mount flags again. */
+/** The fields that a change must repeat. The server knows redacted mount flags again. */
 const REPEATED = 'ID Name Namespace ExternalID PluginID Context MountOptions RequestedCapabilities RequestedTopologies'
 
-/** @param {Draft} volume */
-export const settable = (volume) => Object.fromEntries(REPEATED.split(' ').map((name) => [name, volume[name]]))
+/** Whether a line can hold this entry of a map. The others aren't shown, and stay. @param {[string, string]} entry */
+const fitsALine = ([name, value]) => name === name.trim() && !name.includes('=') && !/[\r\n]/.test(name + value)
 
-/** The draft's errors, by field. */
-export function faults() {
-  const { draft, lines } = writing
+/** @param {string} text @returns {[string, string][]} */
+const entriesOf = (text) =>
+  text
+    .split('\n')
+    .filter((line) => line.trim())
+    .map((line) => [line.slice(0, line.indexOf('=')).trim(), line.slice(line.indexOf('=') + 1)])
+
+/** @param {[string, string][]} entries */
+const linesOf = (entries) => entries.map((entry) => entry.join('=')).join('\n')
+
+/** A volume's field as the form shows it. @param {Volume} volume @param {string} name @returns {string} */
+export function textOf(volume, name) {
+  if (MAPS.includes(name)) return linesOf(Object.entries(volume[name] ?? {}).filter(fitsALine))
+  return (MODES.includes(name) ? (volume.RequestedCapabilities?.[0] ?? volume) : volume)[name] ?? ''
+}
+
+export class Draft {
+  /** @type {Volume} */
+  #base
+  /** What the user has typed or chosen, by field. @type {Map<string, string>} */
+  #typed = new Map()
+  /** The fields whose typed text a file has covered. The text comes back when the file goes. @type {Set<string>} */
+  #covered = new Set()
+  /** The last volume that the file had. @type {Volume} */
+  #filed = {}
+  #hasFile = false
+
+  /** The server's refusals by field, until the field changes. @type {Record<string, string>} */
+  refusals = {}
+
+  /** @param {Volume} [registered] The volume to change. Without it, the draft is of a new volume. */
+  constructor(registered) {
+    this.registered = registered
+    this.#base = registered ?? BLANK
+  }
+
+  /** @param {string} name */
+  text(name) {
+    const typed = this.#hasFile && this.#covered.has(name) ? undefined : this.#typed.get(name)
+    return typed ?? textOf(this.#base, name)
+  }
+
+  /** @param {string} name @param {string} text */
+  type(name, text) {
+    this.#typed.set(name, text)
+    this.#covered.delete(name)
+    delete this.refusals[name]
+  }
+
+  /** The fields that differ from the base. */
+  edited() {
+    return FIELDS.filter((name) => this.text(name) !== textOf(this.#base, name))
+  }
+
+  /** The entries of a map that no line can hold. @param {string} name @returns {[string, string][]} */
+  unshown(name) {
+    return Object.entries(this.#base[name] ?? {}).filter((entry) => !fitsALine(entry))
+  }
+
+  /** Fill the form from a file's volume, or take the file out of it again. @param {Volume} [volume] */
+  file(volume) {
+    this.#hasFile = volume !== undefined
+    this.#base = volume ? { ...volume, Namespace: volume.Namespace || 'default' } : BLANK
+    this.refusals = {}
+    if (!volume) return
+    for (const name of FIELDS) {
+      if (!textOf(volume, name)) this.#covered.delete(name)
+      else if (textOf(volume, name) !== textOf(this.#filed, name)) this.#covered.add(name)
+    }
+    this.#filed = volume
+  }
+
+  /**
+   * Go on from the volume as it is now. The user's edits stay, and in a map so do the entries that somebody else has
+   * changed and the user hasn't.
+   * @param {Volume} now
+   */
+  rebase(now) {
+    const edited = this.edited()
+    for (const name of FIELDS) {
+      if (!edited.includes(name)) this.#typed.delete(name)
+      else if (MAPS.includes(name)) {
+        const [before, mine, merged] = [textOf(this.#base, name), this.text(name), textOf(now, name)].map(
+          (text) => new Map(entriesOf(text)),
+        )
+        for (const key of before.keys()) if (!mine.has(key)) merged.delete(key)
+        for (const [key, value] of mine) if (before.get(key) !== value) merged.set(key, value)
+        this.#typed.set(name, linesOf([...merged]))
+      }
+    }
+    this.#base = this.registered = now
+  }
+
+  /** The volume to send. What a change leaves out, such as labels and secrets, stays as it is. @returns {Volume} */
+  volume() {
+    const base = this.#base
+    const made = this.registered
+      ? Object.fromEntries(REPEATED.split(' ').map((name) => [name, base[name]]))
+      : { ...base }
+    for (const name of this.edited()) {
+      if (TEXTS.includes(name)) made[name] = this.text(name)
+      else if (MAPS.includes(name))
+        made[name] = Object.fromEntries([...this.unshown(name), ...entriesOf(this.text(name))])
+      else {
+        const first = Object.fromEntries(MODES.map((mode) => [mode, this.text(mode)]))
+        made.RequestedCapabilities = [first, ...(base.RequestedCapabilities ?? []).slice(1)]
+        for (const mode of MODES) delete made[mode]
+      }
+    }
+    return made
+  }
+
+  /** The draft's errors, by field. @returns {Record<string, string>} */
+  faults() {
+    const found = this.registered ? {} : identityFaults(this.volume())
+    for (const name of this.edited().filter((name) => MAPS.includes(name))) {
+      const fault = linesFault(this.text(name))
+      if (fault) found[name] = fault
+    }
+    if (this.registered && this.edited().includes('Context') && !Object.keys(this.volume().Context).length)
+      found.Context = 'A context can be replaced, but not emptied.'
+    return { ...this.refusals, ...found }
+  }
+}
+
+/** The errors, by field, in what a volume keeps for life. @param {Volume} volume @returns {Record<string, string>} */
+export function identityFaults({ ID: id = '', ExternalID: disk = '', PluginID: plugin }) {
   /** @type {Record<string, string>} */
   const found = {}
-  const id = draft.ID ?? ''
   const odd = /[\s/?#%\p{Cc}]/u.exec(id)
   if (!id) found.ID = 'Every volume needs an ID.'
   else if (odd) found.ID = `An ID can’t contain ${odd[0].trim() ? odd[0] : 'white space'}.`
   else if (id === '.' || id === '..') found.ID = 'This would mean another place in an address.'
-  if (!draft.PluginID) found.PluginID = 'Choose the plugin that mounts it.'
-  for (const name of edited()) {
-    const wrong = (lines[name] ?? '').split('\n').find((line) => line.trim() && !/^[^=]+=/.test(line))
-    if (wrong) found[name] = `“${wrong.trim().slice(0, 40)}” is no name=value.`
-  }
-  if (writing.there?.Context && edited().includes('Context') && !lines.Context.trim())
-    found.Context = 'A context can be replaced, but not emptied.'
+  if (!disk.trim()) found.ExternalID = 'Give the ID by which the provider knows the disk. It can’t be added later.'
+  else if (disk !== disk.trim()) found.ExternalID = 'An external ID can’t begin or end with white space.'
+  else if (disk !== visible(disk)) found.ExternalID = `This has an invisible character: ${disk}`
+  if (!plugin) found.PluginID = 'Choose the plugin that mounts it.'
   return found
 }
 
-export function submit() {
-  const { draft, lines, many, there } = writing
-  writing.tried = true
-  if (!many.length && Object.keys(faults()).length) {
-    draw()
-    return /** @type {HTMLElement} */ (document.querySelector('[aria-invalid]')).focus()
-  }
-  const maps = Object.fromEntries(edited().map((name) => [name, entries(lines[name])]))
-  // This is a function, because the draft takes over what somebody else changes before the user confirms again.
-  const volumes = () => (many.length ? many : [{ ...draft, ...maps }])
-  // Only a file can remove secrets, with an empty block.
-  const isFile = Boolean(writing.source.trim())
-  const removes = isFile && volumes().some(({ Secrets }) => Secrets && !Object.keys(Secrets).length)
-  const verb = there ? 'Change' : 'Register'
-  confirm({
-    title: `${verb} ${many.length ? counted(many.length, 'volume') : draft.ID}?`,
-    consequence: [
-      there
-        ? 'Later mounts use the new values.'
-        : 'Allocations can claim what is registered. A volume with the same ID is changed.',
-      removes ? 'An empty block of secrets removes the secrets.' : 'Its secrets stay unless you gave new ones.',
-      'No disk is made or changed.',
-    ],
-    does: `${verb} now`,
-    danger: false,
-    about: OWN,
-    act: async () => {
-      /** @param {number} [cas] */
-      const send = (cas) =>
-        ask('volumes', {
-          method: 'PUT',
-          query: { namespace: draft.Namespace, keep_secrets: !removes, cas },
-          body: { Volumes: volumes() },
-        })
-      // A file isn't based on a read, so there is no index to compare.
-      await (isFile ? send() : sendIfUnchanged(send))
-      writing.of = ''
-      location.hash = many.length
-        ? to(['volumes'], { sort: 'changed', order: 'down' })
-        : volumeAddress({ Namespace: draft.Namespace || 'default', ID: draft.ID })
-    },
-  })
+/** @param {string} text */
+function linesFault(text) {
+  const wrong = text.split('\n').find((line) => line.trim() && !/^[^=]+=/.test(line.trim()))
+  if (wrong) return `“${wrong.trim().slice(0, 40)}” is no name=value.`
+  const names = entriesOf(text).map(([name]) => name)
+  const twice = names.find((name, place) => names.indexOf(name) < place)
+  return twice && `“${twice.slice(0, 40)}” is given twice.`
 }
 
-/**
- * Send the draft, unless somebody has changed the volume since the form was filled.
- * @param {(cas: number) => Promise<unknown>} send
- */
-async function sendIfUnchanged(send) {
-  const { draft, there } = writing
-  const { error } = await attempt(send(there?.ModifyIndex ?? 0))
-  if (!error) return
-  const reason = error instanceof Refused ? error.reason : ''
-  if (reason !== 'changed') throw error
-  const { value: now } = await attempt(get(`volume/csi/${segment(draft.ID)}`, { namespace: draft.Namespace }))
-  if (!now) throw error
-  writing.there = now
-  if (!there) throw new Error('A volume with this ID exists. Confirm again to change that volume.')
-  const changed = REPEATED.split(' ').filter((name) => !isSame(now[name], there[name]))
-  const typed = edited()
-  // A claim moves the index too. No read shows whether it was a claim or a change of the secrets.
-  if (!changed.length && !typed.includes('Secrets')) return send(now.ModifyIndex)
-  for (const name of changed.filter((name) => !typed.includes(name) && isSame(draft[name], there[name]))) {
-    draft[name] = now[name]
-    if (MAPS.includes(name)) writing.lines[name] = asLines(now[name])
-  }
-  throw new Error(
-    `Somebody has just changed ${changed.length ? changed.join(' and ') : 'or claimed this volume'}. ` +
-      'Confirm again to write your changes over that; the fields that you haven’t edited keep their new values.',
-  )
-}
-
-/** @param {unknown} one @param {unknown} other */
-const isSame = (one, other) => JSON.stringify(one) === JSON.stringify(other)
-
-/** @param {string} lines */
-const entries = (lines) =>
-  Object.fromEntries(
-    lines
-      .split('\n')
-      .filter((line) => line.trim())
-      .map((line) => [line.slice(0, line.indexOf('=')).trim(), line.slice(line.indexOf('=') + 1)]),
-  )
+/** The fields in which two readings of a volume differ. @param {Volume} one @param {Volume} other */
+export const differences = (one, other) =>
+  [...REPEATED.split(' '), 'Meta'].filter((name) => JSON.stringify(one[name]) !== JSON.stringify(other[name]))

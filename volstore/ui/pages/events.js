@@ -4,7 +4,7 @@ import { present, to } from '../address.js'
 import { get, Refused, session, signedIn, streamed } from '../api.js'
 import { h, madeOf } from '../dom.js'
 import { icon } from '../icons.js'
-import { chip, chips, failure, head, nothing } from '../parts/pieces.js'
+import { chip, chips, failure, head, namespaceTag, nothing } from '../parts/pieces.js'
 import { searchField } from '../parts/listing.js'
 import { signedOutBy } from '../parts/session.js'
 import { clock } from '../parts/time_ago.js'
@@ -179,7 +179,8 @@ function draw(_, { query }) {
   const shown = (held ?? seen).filter(
     (event) =>
       (!query.topic || event.Topic === query.topic) &&
-      (!text || `${event.Key} ${line(event).name} ${line(event).words}`.toLowerCase().includes(text)),
+      (!text ||
+        `${event.Namespace} ${event.Key} ${line(event).name} ${line(event).words}`.toLowerCase().includes(text)),
   )
   const topics = Object.keys(TOPICS).filter(
     (topic) => topic === query.topic || seen.some((event) => event.Topic === topic),
@@ -207,6 +208,14 @@ function draw(_, { query }) {
       : seen.length
         ? nothing('No event is like that', h('a', { href: to(['events']) }, 'Show all'))
         : nothing('Waiting for events', 'Register or claim a volume, and see it come.'),
+    (held ?? seen).length >= MOST &&
+      h(
+        'p',
+        { class: 'rest' },
+        `Only the latest ${MOST} are kept here. `,
+        h('code', {}, 'volstore events'),
+        ' follows all, and each volume has its history.',
+      ),
   ]
 }
 
@@ -235,6 +244,7 @@ function row(event) {
       at ? h('a', { href: to(at) }, name) : h('b', {}, name),
       TOPICS[event.Topic]?.words ? ': ' : ' ',
       words,
+      event.Namespace && [' ', namespaceTag(event.Namespace)],
     ),
     h('small', {}, event.Index),
   ])

@@ -6,6 +6,7 @@ import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
 import { presentVolume } from '../parts/conditions.js'
 import { head, nodeLink, nothing, section, stateOf, warning } from '../parts/pieces.js'
+import { firstRows, showAll } from '../parts/listing.js'
 import { paged } from '../parts/table.js'
 import { ago } from '../parts/time_ago.js'
 import { denial } from '../rights.js'
@@ -18,7 +19,8 @@ import { capital, short } from '../words.js'
 /** @typedef {import('../answers.js').StandbyView} Standby */
 /** @typedef {import('../answers.js').AttachedVolumeView} Volume */
 /** @typedef {import('../words.js').State} State */
-/** @typedef {{pause: Pause, deletes: PausedDeletes, fences: Fence[], devices: FenceDevice[], denied: string}} Data */
+/** @typedef {import('../parts/listing.js').FirstRows} FirstRows */
+/** @typedef {{pause: Pause, deletes: PausedDeletes, fences: FirstRows, devices: FenceDevice[], denied: string}} Data */
 /** @typedef {{standbys: Standby[], setting?: {Failover: string, Own: string}, pause?: Pause}} OfVolume */
 
 const LATEST = 20
@@ -28,12 +30,12 @@ const PAGE = 50
 /** @type {import('../showing.js').Page} */
 export const failover = { title: 'Failover', load, draw }
 
-/** @param {unknown} _ @param {AbortSignal} signal @returns {Promise<Data>} */
-async function load(_, signal) {
+/** @param {import('../address.js').Address} at @param {AbortSignal} signal @returns {Promise<Data>} */
+async function load(at, signal) {
   const [pause, deletes, fences, devices, denied] = await Promise.all([
     get('operator/failover', {}, signal),
     get('operator/failover/deletes', {}, signal),
-    get('fences', { reverse: true, per_page: LATEST }, signal),
+    firstRows('fences', { reverse: true }, LATEST, at, signal),
     get('fence-devices', {}, signal),
     denial('operator:write'),
   ])
@@ -57,7 +59,7 @@ function draw({ pause, deletes, fences, devices, denied }, at) {
     Boolean(deletes.Reason) &&
       warning(`${capital(deletes.Reason)}. Until you resume, no snapshot is pruned, and the bin and clean-ups wait.`),
     deletes.Count > 0 && section('Destroyed after the resume', deleteList(deletes)),
-    fenceList(fences),
+    fenceList(fences, at),
     rows.length
       ? section('Fence devices', h('ul', { class: 'claims calls' }, rows.map(device)), links)
       : nothing(
@@ -158,14 +160,14 @@ const fence = (row) =>
     stateOf(fenceState(row)),
   )
 
-/** @param {Fence[]} fences */
-export const fenceList = (fences) =>
-  fences.length > 0 && section('Fences', h('ul', { class: 'claims calls' }, fences.map(fence)))
+/** @param {FirstRows | undefined} fences @param {import('../address.js').Address} at */
+export const fenceList = (fences, at) =>
+  fences?.rows[0] && section('Fences', h('ul', { class: 'claims calls' }, fences.rows.map(fence)), showAll(fences, at))
 
 /** @param {string} namespace @param {string} id @param {AbortSignal} signal @returns {Promise<OfVolume>} */
 export async function loadFailover(namespace, id, signal) {
   const [standbys, setting] = await Promise.all([
-    attempt(get('standbys', { namespace, volume_id: id, per_page: PAGE }, signal)),
+    attempt(get('standbys', { namespace, volume_id: id }, signal)),
     attempt(get(`volume/csi/${segment(id)}/failover`, { namespace }, signal)),
   ])
   const automatic = setting.value?.Failover === 'automatic'

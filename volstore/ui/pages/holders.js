@@ -8,7 +8,7 @@
 import { to, volumeAddress } from '../address.js'
 import { get } from '../api.js'
 import { h, s } from '../dom.js'
-import { head, nothing } from '../parts/pieces.js'
+import { head, nothing, rest } from '../parts/pieces.js'
 import { draw as redraw } from '../showing.js'
 import { counted, short, used, usersOf } from '../words.js'
 
@@ -88,11 +88,12 @@ function draw({ Volumes: volumes, Total: total }) {
       : total
         ? nothing('Your token doesn’t show on which nodes', 'That takes the right to read the volumes’ namespaces.')
         : nothing('Nobody holds anything', 'Volumes that are claimed show here, on the nodes that have them.'),
-    sorted.length > LANES &&
-      h(
-        'p',
-        { class: 'none' },
-        `and ${counted(sorted.length - LANES, 'node')} more: ${counted(new Set(sorted.slice(LANES).flatMap(([, lane]) => lane.volumes)).size, 'volume')}`,
+    sorted.length > LANES && rest(`Only ${LANES} of the ${sorted.length} nodes are shown.`, 'All nodes', to(['nodes'])),
+    left > 0 &&
+      rest(
+        `${counted(left, 'more volume is', 'more volumes are')} in use.`,
+        'All of them',
+        to(['volumes'], { state: 'in-use' }),
       ),
   ]
 }

@@ -49,10 +49,10 @@ export const hostVolumes = listing({
   from: 'volumes',
   query: { type: 'host', namespace: '*' },
   search: ['Name', 'ID', 'NodeID'],
+  exact: { node_id: 'Node' },
   completed: withNodeNames,
   key: (/** @type {HostVolume} */ row) => row.ID,
-  answer: (rows, more) =>
-    `${counted(rows.length, 'host volume')}${more ? ' on this page' : ''}. Each stays on its node.`,
+  answer: (rows) => `${counted(rows.length, 'host volume')}. Each stays on its node.`,
   columns: [
     {
       name: 'Host volume',
@@ -74,8 +74,8 @@ export const hostVolumes = listing({
   ],
 })
 
-/** Those of one node. @param {HostVolume[]} rows */
-export const hostVolumesCard = (rows) =>
+/** Those of one node. @param {HostVolume[]} rows @param {import('../dom.js').Child} rest Leads to further ones. */
+export const hostVolumesCard = (rows, rest) =>
   rows.length > 0 &&
   section(
     'Host volumes',
@@ -92,6 +92,7 @@ export const hostVolumesCard = (rows) =>
         ),
       ),
     ),
+    rest,
   )
 
 /** @type {import('../showing.js').Page} */

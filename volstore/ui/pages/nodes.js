@@ -6,8 +6,19 @@ import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { action, confirm } from '../parts/action.js'
 import { same } from '../parts/conditions.js'
-import { filter, listing } from '../parts/listing.js'
-import { dash, facts, head, linkButton, nodeLink, nothing, section, stateOf } from '../parts/pieces.js'
+import { firstRows, listing, showAll } from '../parts/listing.js'
+import {
+  brokenPart,
+  dash,
+  facts,
+  head,
+  linkButton,
+  nodeLink,
+  nothing,
+  rest,
+  section,
+  stateOf,
+} from '../parts/pieces.js'
 import { ago } from '../parts/time_ago.js'
 import { denials, unlessManagement } from '../rights.js'
 import { capital, counted, hasStoppedAgent, instanceState, short, used, usersOf } from '../words.js'
@@ -18,6 +29,7 @@ import { pending } from './operations.js'
 
 /** @typedef {import('../answers.js').NodeItem} NodeItem */
 /** @typedef {import('../answers.js').NodeView} Node */
+/** @typedef {import('../parts/listing.js').FirstRows} FirstRows */
 /** @typedef {import('../answers.js').HostStatusView} HostStatus */
 /** @typedef {import('../answers.js').FoundVolumesView} Found */
 
@@ -42,7 +54,7 @@ function volumeCounts({ ID: id, Storage: storage }) {
   return [
     storage.Volumes > 0 && h('a', { href: to(['volumes'], { node_id: id }) }, counted(storage.Volumes, 'volume')),
     storage.HostVolumes > 0 &&
-      h('a', { href: to(['host-volumes'], { search: id }) }, counted(storage.HostVolumes, 'host volume')),
+      h('a', { href: to(['host-volumes'], { node_id: id }) }, counted(storage.HostVolumes, 'host volume')),
   ]
 }
 
@@ -69,11 +81,11 @@ export const nodes = listing({
     'Draining or ineligible': '(Drain == true or SchedulingEligibility == "ineligible")',
   },
   key: (/** @type {NodeItem} */ node) => node.ID,
-  answer: (rows, more) => {
+  answer: (rows) => {
     const stopped = rows.filter(hasStoppedAgent).length
     const down = rows.filter((row) => row.Status === 'down').length - stopped
     const agents = stopped ? `, and ${stopped} with a stopped node agent` : ''
-    return `${counted(rows.length, 'node')}${more ? ' on this page' : ''}, ${down || 'none'} of them down${agents}.`
+    return `${counted(rows.length, 'node')}, ${down || 'none'} of them down${agents}.`
   },
   columns: [
     {
@@ -103,39 +115,40 @@ export const nodes = listing({
 export const node = { title: 'Node', load, draw }
 
 /** @typedef {{found: Node, host: HostStatus | undefined, held: Found | undefined, denied: Record<string, string>,
- *   local: import('../answers.js').HostVolumeView[], device?: import('../answers.js').FenceDeviceView,
- *   fences: import('../answers.js').FenceView[], replicated: import('../answers.js').CopiesView[]}} Data
+ *   local?: FirstRows, parts: {error?: Error}[], device?: import('../answers.js').FenceDeviceView,
+ *   fences?: FirstRows, replicated: import('../answers.js').CopiesView[]}} Data
  *   `local`: its host volumes. */
 
 const WRITE = 'node:write'
 
 /** @param {import('../address.js').Address} at @param {AbortSignal} signal @returns {Promise<Data>} */
-async function load({ path }, signal) {
-  const id = path[1] ?? ''
+async function load(at, signal) {
+  const id = at.path[1] ?? ''
   const [found, held, local, device, fences, replicated, denied] = await Promise.all([
     get(`node/${segment(id)}`, {}, signal),
     attempt(get('volumes/find', { node_id: id, namespace: '*', per_page: 200 }, signal)),
-    attempt(get('volumes', { type: 'host', node_id: id, namespace: '*', per_page: 200 }, signal)),
+    attempt(firstRows('volumes', { type: 'host', node_id: id, namespace: '*' }, 200, at, signal)),
     attempt(get(`node/${segment(id)}/fence-device`, {}, signal)),
-    attempt(get('fences', { filter: filter(['NodeID'], id), reverse: true, per_page: 5 }, signal)),
+    attempt(firstRows('fences', { filter: `NodeID == ${JSON.stringify(id)}`, reverse: true }, 5, at, signal)),
     attempt(get('volumes/copies', { node_id: id, namespace: '*' }, signal)),
     denials([WRITE]),
   ])
-  const host = (await attempt(get(`node/${segment(id)}/volumes`, {}, signal))).value
+  const host = await attempt(get(`node/${segment(id)}/volumes`, {}, signal))
   return {
     found,
     held: held.value,
-    host,
+    host: host.value,
+    parts: [held, host, local, device, fences, replicated],
     denied,
-    local: local.value ?? [],
+    local: local.value,
     replicated: replicated.value ?? [],
     device: device.value,
-    fences: fences.value ?? [],
+    fences: fences.value,
   }
 }
 
-/** @param {Data} data */
-function draw({ found, host, held, denied, local, device, fences, replicated }) {
+/** @param {Data} data @param {import('../address.js').Address} at */
+function draw({ found, host, held, denied, local, device, fences, replicated, parts }, at) {
   const instances = [found.CSIControllerPlugins, found.CSINodePlugins].flatMap((all) => Object.entries(all))
   // Of a plugin's two instances, an unhealthy one is shown.
   const plugins = [...new Map([...instances, ...instances.filter(([, seen]) => !seen.Healthy)])]
@@ -144,6 +157,7 @@ function draw({ found, host, held, denied, local, device, fences, replicated }) 
   return [
     h('a', { class: 'up', href: to(['nodes']) }, icon('back'), 'Nodes'),
     head(found.Name || short(found.ID), stateOf(state), nodeActions(found, host, denied[WRITE] ?? '')),
+    brokenPart(parts),
     host?.Fenced && host.Reason && h('ul', { class: 'problems' }, h('li', {}, icon('bad'), `Fenced: ${host.Reason}`)),
     h(
       'div',
@@ -153,12 +167,12 @@ function draw({ found, host, held, denied, local, device, fences, replicated }) 
         {},
         section(
           'Volumes',
-          host ? attachments(host, found.Status === 'down' && !host.Fenced, replicated) : volumes(held),
+          host ? attachments(host, found.Status === 'down' && !host.Fenced, replicated) : volumes(held, found.ID),
         ),
         copiesOnNode(replicated, found.ID),
-        hostVolumesCard(local),
+        hostVolumesCard(local?.rows ?? [], showAll(local, at)),
         host && [unexpected(host), pending(host.Operations, { [found.ID]: found.Name })],
-        fenceList(fences),
+        fenceList(fences, at),
       ),
       h(
         'div',
@@ -192,9 +206,9 @@ function draw({ found, host, held, denied, local, device, fences, replicated }) 
   ]
 }
 
-/** @param {Found | undefined} held */
-function volumes(held) {
-  if (!held) return nothing('Not known', 'Its volumes couldn’t be listed with your token.')
+/** @param {Found | undefined} held @param {string} id The node's. */
+function volumes(held, id) {
+  if (!held) return nothing('Not known', 'Its volumes couldn’t be listed.')
   if (!held.Total) return nothing('Nothing', 'No volume is claimed on this node.')
   return [
     h(
@@ -210,7 +224,12 @@ function volumes(held) {
         ),
       ),
     ),
-    held.Total > held.Volumes.length && h('p', { class: 'none' }, `and ${held.Total - held.Volumes.length} more`),
+    held.Total > held.Volumes.length &&
+      rest(
+        `Only ${held.Volumes.length} of ${held.Total} are shown.`,
+        'All its volumes',
+        to(['volumes'], { node_id: id }),
+      ),
   ]
 }
 

@@ -4,7 +4,8 @@ import { to, volumeAddress } from '../address.js'
 import { attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
-import { head, namespaceTag, nodeLink, nothing, section, stateOf, withCode } from '../parts/pieces.js'
+import { firstRows, showAll } from '../parts/listing.js'
+import { brokenPart, head, namespaceTag, nodeLink, nothing, rest, section, stateOf, withCode } from '../parts/pieces.js'
 import { ago } from '../parts/time_ago.js'
 import { unlessManagement, withDenials } from '../rights.js'
 import { capital, counted, short } from '../words.js'
@@ -12,7 +13,9 @@ import { capital, counted, short } from '../words.js'
 /** @typedef {import('../answers.js').CallStatusView} Operation */
 /** @typedef {import('../answers.js').OperationView} VolumeOperation */
 /** @typedef {VolumeOperation & {denied: string}} Row `denied`: why the token may not cancel it. */
-/** @typedef {{leaked: Row[], running: Row[], ended: Row[],
+/** @typedef {import('../address.js').Address} Address */
+/** @typedef {import('../parts/listing.js').FirstRows} FirstRows */
+/** @typedef {{leaked?: FirstRows, running?: FirstRows, ended?: FirstRows, parts: {error?: Error}[],
  *   calls?: {Operations: Operation[], NodeNames: Record<string, string>, Total: number}}} Data */
 
 const MOST = 100
@@ -22,52 +25,62 @@ const LATEST = 20
 /** @type {import('../showing.js').Page} */
 export const operations = { title: 'Operations', load, draw }
 
-/** @param {unknown} _ @param {AbortSignal} signal @returns {Promise<Data>} */
-async function load(_, signal) {
-  /** @param {string[]} states @param {import('../api.js').Options['query']} query @returns {Promise<{value?: Row[]}>} */
-  function inStates(states, query = { per_page: MOST }) {
+/** @param {Address} at @param {AbortSignal} signal @returns {Promise<Data>} */
+async function load(at, signal) {
+  /** @param {string[]} states @param {number} most @returns {Promise<FirstRows>} */
+  async function inStates(states, most, reverse = false) {
     const filter = states.map((state) => `State == "${state}"`).join(' or ')
-    return attempt(
-      get('volumes/operations', { namespace: '*', filter, ...query }, signal).then(
-        (/** @type {VolumeOperation[]} */ rows) => withDenials(rows),
-      ),
-    )
+    const { rows, more } = await firstRows('volumes/operations', { namespace: '*', filter, reverse }, most, at, signal)
+    return { rows: await withDenials(rows), more }
   }
   const [calls, leaked, running, ended] = await Promise.all([
     attempt(get('operations', {}, signal)),
-    inStates(['leaked']),
-    inStates(['queued', 'assigned']),
-    inStates(['done', 'failed', 'cancelled'], { per_page: LATEST, reverse: true }),
+    attempt(inStates(['leaked'], MOST)),
+    attempt(inStates(['queued', 'assigned'], MOST)),
+    attempt(inStates(['done', 'failed', 'cancelled'], LATEST, true)),
   ])
-  if (calls.error && !running.value) throw calls.error
-  return { calls: calls.value, leaked: leaked.value ?? [], running: running.value ?? [], ended: ended.value ?? [] }
+  if (calls.error && running.error) throw calls.error
+  const parts = [calls, leaked, running, ended]
+  return { calls: calls.value, leaked: leaked.value, running: running.value, ended: ended.value, parts }
 }
 
-/** @param {Data} data */
-function draw({ calls, leaked, running, ended }) {
-  const total = (calls?.Total ?? 0) + running.length
-  const cut = Math.max(calls?.Total ?? 0, running.length, leaked.length) >= MOST
+/** @param {Data} data @param {Address} at */
+function draw({ calls, leaked, running, ended, parts }, at) {
+  const total = (calls?.Total ?? 0) + (running?.rows.length ?? 0)
+  const atLeast = (/** @type {FirstRows | undefined} */ first) => (first?.more ? 'More than ' : '')
   const summary = [
-    total > 0 && `${counted(total, 'operation')} under way.`,
-    leaked.length > 0 && `${counted(leaked.length, 'operation')} left storage behind.`,
-    cut && `Each list shows ${MOST} at most.`,
+    total > 0 && `${atLeast(running)}${counted(total, 'operation')} under way.`,
+    leaked?.rows[0] && `${atLeast(leaked)}${counted(leaked.rows.length, 'operation')} left storage behind.`,
   ]
+  /** @param {string} title @param {FirstRows} [first] */
+  const list = (title, first) => operationList(title, first?.rows ?? [], showAll(first, at))
+  const broken = brokenPart(parts)
   return [
     head('Operations', summary.filter(Boolean).join(' ')),
-    operationList('Leaked', leaked),
-    operationList('Under way', running),
+    broken,
+    list('Leaked', leaked),
+    list('Under way', running),
     calls && pending(calls.Operations, calls.NodeNames),
-    !total && nothing('Nothing is under way', 'Creates, snapshots, deletes and attaches show here with their step.'),
-    operationList('Ended in the last hour', ended),
+    calls &&
+      calls.Total > calls.Operations.length &&
+      rest(
+        `Only ${calls.Operations.length} of ${calls.Total} are shown. Each node’s page has its own.`,
+        'All nodes',
+        to(['nodes']),
+      ),
+    !total &&
+      !broken &&
+      nothing('Nothing is under way', 'Creates, snapshots, deletes and attaches show here with their step.'),
+    list('Ended in the last hour', ended),
   ]
 }
 
 /** Whether it runs, or somebody must look after what it left. @param {VolumeOperation} row */
 export const isOpen = (row) => ['queued', 'assigned', 'leaked'].includes(row.State)
 
-/** @param {string} title @param {Row[]} rows */
-export const operationList = (title, rows) =>
-  rows.length > 0 && section(title, h('ul', { class: 'claims calls' }, rows.map(operation)))
+/** @param {string} title @param {Row[]} rows @param {import('../dom.js').Child} [more] Leads to further rows. */
+export const operationList = (title, rows, more) =>
+  rows.length > 0 && section(title, h('ul', { class: 'claims calls' }, rows.map(operation)), more)
 
 /** @param {VolumeOperation} row @returns {import('../words.js').State} */
 function operationState({ State: state, Step: step, Error: error, Attempt: attempt }) {
@@ -176,7 +189,7 @@ function row(call, node) {
         ? 'Power off '
         : [
             detaches ? 'Detach ' : 'Attach ',
-            disk ? h('a', { href: to(['volumes'], { search: disk }) }, disk) : 'a disk',
+            disk ? h('a', { href: to(['volumes'], { plugin_id: call.PluginID, external_id: disk }) }, disk) : 'a disk',
             detaches ? ' from ' : ' to ',
           ],
       nodeLink(call.NodeID, node),

@@ -1,11 +1,11 @@
 /** Is all well? Where services run after a failover, whether the data is safe, problems, figures, changes, servers. */
 
 import { to, volumeAddress } from '../address.js'
-import { attempt, get } from '../api.js'
+import { attempt, get, Refused } from '../api.js'
 import { h } from '../dom.js'
 import { lastIndex } from '../parts/cluster.js'
-import { failure, figure, head, nothing, section, some, stateOf } from '../parts/pieces.js'
-import { byCause, isNotice, problemList } from '../parts/problems.js'
+import { brokenPart, failure, figure, head, nothing, rest, section, some, stateOf } from '../parts/pieces.js'
+import { byCause, isNotice, isRest, problemList } from '../parts/problems.js'
 import { failedOver, isSafe, safetyFigures } from '../parts/safety.js'
 import { storageCard } from '../parts/storage.js'
 import { ago } from '../parts/time_ago.js'
@@ -61,14 +61,16 @@ async function load(_, signal) {
 }
 
 /** @param {Data} data */
-function draw({ health, found, plugins, changes, usage, nodes, local, pause, storage, safety, incidents }) {
+function draw(data) {
+  const { health, found, plugins, changes, usage, nodes, local, pause, storage, safety, incidents } = data
   const problems = health.value ? byCause(health.value) : []
   const hostVolumes = local.value?.length ?? 0
   // A dead host comes before the figures, which it explains.
   const isHostDown = problems.some((problem) => problem.Kind === 'host-down')
   return [
     safety.value && failedOver(safety.value),
-    head(health.value ? verdict(problems, safety.value) : 'Overview', answer(health.value)),
+    head(health.value ? verdict(problems, data) : 'Overview', answer(health)),
+    brokenPart(Object.values(data)) || (found.error && failure(found.error)),
     isHostDown && problemList(problems),
     safety.value && safetyFigures(safety.value),
     !isHostDown && problemList(problems),
@@ -82,7 +84,6 @@ function draw({ health, found, plugins, changes, usage, nodes, local, pause, sto
       health.value && backupFigure(health.value),
     ),
     storageCard(storage.value ?? []),
-    found.error && failure(found.error),
     found.value?.Counts.All === 0 &&
       !hostVolumes &&
       nothing(
@@ -101,17 +102,23 @@ function draw({ health, found, plugins, changes, usage, nodes, local, pause, sto
   ]
 }
 
-/** @param {import('../parts/problems.js').Cause[]} all @param {Data['safety']['value']} safety */
-function verdict(all, safety) {
-  const problems = all.filter((cause) => !isNotice(cause)).length
-  if (problems) return problems === 1 ? 'One thing needs attention' : `${problems} things need attention`
+/** @param {import('../parts/problems.js').Cause[]} all @param {Data} data */
+function verdict(all, { safety: { value: safety }, nodes: { value: nodes = [] } }) {
+  const problems = all.filter((cause) => !isNotice(cause))
+  if (problems.some(isRest)) return `At least ${problems.length} things need attention`
+  if (problems.length) return problems[1] ? `${problems.length} things need attention` : 'One thing needs attention'
+  // Health lets a host reboot, or a scheduler lose a node, without an alarm. The page's reader wants to know at once.
+  const down = nodes.filter((node) => node.Status === 'down' && !node.Drain).length
+  if (down) return `${down} of ${counted(nodes.length, 'node')} ${down === 1 ? 'is' : 'are'} down`
   if (all.length) return `No problems, ${counted(all.length, 'notice')}`
   return safety && isSafe(safety) ? 'All is well' : 'No problems'
 }
 
-/** @param {ClusterHealth | undefined} health */
-function answer(health) {
-  if (!health) return 'Your token may not read the servers’ health, so problems aren’t shown.'
+/** @param {Part<ClusterHealth>} part */
+function answer({ value: health, error }) {
+  if (error instanceof Refused && error.status === 403)
+    return 'Your token may not read the servers’ health, so problems aren’t shown.'
+  if (!health) return 'The servers’ health couldn’t be read, so there may be problems that aren’t shown.'
   const servers = counted(health.Nodes.length, 'server')
   if (health.Nodes.length === 1) return 'One server: if it stops, nothing answers.'
   return health.FailureTolerance
@@ -134,12 +141,17 @@ function members({ Nodes: nodes }) {
 /**
  * @param {ClusterHealth['Nodes'][number]} report @param {number} newest  The newest term.
  */
-function member({ Name: name, Node: server, Why: why }, newest) {
+function member({ Name: name, Node: server, Why: why, Answers: answers }, newest) {
   if (!server) {
     return h(
       'article',
       { class: 'member gone', key: name },
-      h('h2', {}, name, stateOf({ tone: 'bad', word: 'No answer' })),
+      h(
+        'h2',
+        {},
+        name,
+        stateOf(answers ? { tone: 'warn', word: 'State unknown' } : { tone: 'bad', word: 'No answer' }),
+      ),
       h('p', {}, why),
     )
   }
@@ -277,4 +289,5 @@ const pluginsNow = (plugins) =>
           ),
         ),
     ),
+    plugins.length > LATEST && rest(`Only ${LATEST} of ${plugins.length} are shown.`, 'All plugins', to(['plugins'])),
   )

@@ -4,260 +4,275 @@
  */
 
 import { to, volumeAddress } from '../address.js'
-import { ask, attempt, get, segment, session } from '../api.js'
+import { ask, attempt, get, session } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { action } from '../parts/action.js'
-import { head } from '../parts/pieces.js'
-import { denials } from '../rights.js'
+import { brokenPart, head } from '../parts/pieces.js'
+import { lifecycleDenial } from '../rights.js'
 import { draw as redraw, show } from '../showing.js'
 import { ACCESS_MODES, counted, modeInWords } from '../words.js'
-import { begin, faults, MAPS, settable, submit, writing } from './draft.js'
-import { WRITE } from './volume_actions.js'
+import { Draft, identityFaults, MAPS } from './draft.js'
+import { askToChange, askToRegister, changeLink, LABELS, read, sharedDisks } from './draft_actions.js'
 
 /** @typedef {import('../answers.js').PluginItem} PluginItem */
 /** @typedef {import('../address.js').Address} Address */
-/** @typedef {Record<string, any>} Draft */
-/** @typedef {{plugins: PluginItem[], namespaces: string[], denied: Record<string, string>}} Data */
+/** @typedef {import('../dom.js').Child} Child */
+/** @typedef {import('./draft.js').Volume} Volume */
+/** @template T @typedef {{value?: T, error?: Error}} Part */
+/**
+ * @typedef {{of: string, draft: Draft, tried: boolean, source: string, parsed: string, problem: string,
+ *   warnings: string[], many: Volume[]}} Form
+ *   `of`: the session and the volume that it belongs to. `source`: the file's text. `problem` and `warnings` are the
+ *   server's words about the text `parsed`, and `many` are its volumes if it has several.
+ * @typedef {{form: Form, plugins: Part<PluginItem[]>, namespaces: Part<{Name: string}[]>, denied: string,
+ *   taken: (Volume | undefined)[], shared: string[]}} Data
+ *   For each volume to register, `taken` has the registered volume with its ID, and `shared` a warning about its disk.
+ */
 
 /** @type {import('../showing.js').Page} */
 export const register = { title: 'Register a volume', load, draw }
 /** @type {import('../showing.js').Page} */
 export const change = { title: ({ path }) => `Change ${path[2]}`, load, draw }
 
+/** The forms that have been begun. That of a new volume outlasts a visit to another page. @type {Map<string, Form>} */
+const forms = new Map()
+
+// A change begins with the volume as it is now, not as it was at the last visit.
+addEventListener('hashchange', () => forms.delete('change'))
+
+/** The volumes that the form would send. @param {Form} form */
+const volumesOf = ({ many, draft }) => (many.length ? many : [draft.volume()])
+
 /** @param {Address} at @param {AbortSignal} signal @returns {Promise<Data>} */
 async function load({ path: [, namespace, id] }, signal) {
-  const of = [session(), namespace, id].join('/')
-  if (writing.of !== of) {
-    const there = id ? await get(`volume/csi/${segment(id)}`, { namespace }, signal) : null
-    begin(
-      there
-        ? settable(there)
-        : {
-            Namespace: 'default',
-            RequestedCapabilities: [{ AccessMode: 'single-node-writer', AttachmentMode: 'file-system' }],
-          },
-    )
-    Object.assign(writing, { of, there, source: '', sourceProblem: '' })
+  const [kind, of] = [id ? 'change' : 'register', [session(), namespace, id].join('/')]
+  let form = forms.get(kind)
+  if (form?.of !== of) {
+    const draft = new Draft(id ? await read({ Namespace: namespace, ID: id }, signal) : undefined)
+    form = { of, draft, tried: false, source: '', parsed: '', problem: '', warnings: [], many: [] }
+    forms.set(kind, form)
   }
-  const [plugins, namespaces, denied] = await Promise.all([
+  const fresh = id ? [] : volumesOf(form)
+  const [plugins, namespaces, denials, taken, shared] = await Promise.all([
     attempt(get('plugins', { type: 'csi' }, signal)),
     attempt(get('namespaces', {}, signal)),
-    denials([WRITE], writing.draft.Namespace),
+    Promise.all(volumesOf(form).map((volume) => lifecycleDenial(volume.Namespace || 'default'))),
+    Promise.all(
+      fresh.map(async (one) => (identityFaults(one).ID ? undefined : (await attempt(read(one, signal))).value)),
+    ),
+    sharedDisks(fresh, signal),
   ])
-  return {
-    plugins: plugins.value ?? [],
-    namespaces: (namespaces.value ?? []).map((/** @type {{Name: string}} */ namespace) => namespace.Name),
-    denied,
-  }
+  return { form, plugins, namespaces, denied: denials.find(Boolean) ?? '', taken, shared }
 }
 
 /** @param {Data} data @param {Address} at */
-function draw({ plugins, namespaces, denied }, at) {
-  const changing = at.path.length > 1
-  const { draft, lines, many, there, tried } = writing
-  const wrong = faults()
-  const [capability = {}, ...others] = draft.RequestedCapabilities ?? []
-  const plugin = plugins.find((row) => row.ID === draft.PluginID)
+function draw(data, { path: [, namespace = '', id] }) {
+  const { form, denied } = data
+  const { length: count } = form.many
   return [
     h(
       'a',
-      {
-        class: 'up',
-        href: changing ? volumeAddress({ Namespace: at.path[1] ?? '', ID: at.path[2] ?? '' }) : to(['volumes']),
-      },
+      { class: 'up', href: id ? volumeAddress({ Namespace: namespace, ID: id }) : to(['volumes']) },
       icon('back'),
-      changing ? at.path[2] : 'Volumes',
+      id ?? 'Volumes',
     ),
     head(
-      changing ? `Change ${at.path[2]}` : 'Register a volume',
-      changing
-        ? 'Names, IDs and parameters stay what they are: to change those, register another volume.'
+      id ? `Change ${id}` : 'Register a volume',
+      id
+        ? 'Names, IDs and parameters stay what they are. To correct those, deregister the volume and register its disk again.'
         : 'The disk must exist at its provider. This makes it known here, so that it can be mounted.',
     ),
-    denied[WRITE] && h('p', { class: 'hint' }, icon('warn'), denied[WRITE]),
+    brokenPart([data.plugins, data.namespaces]),
+    denied && h('p', { class: 'hint' }, icon('warn'), denied),
     h(
       'div',
-      { class: 'sides' },
+      { class: 'sides', key: 'sides' },
       h(
         'form',
         { class: 'card form', onkeydown: enter },
-        many.length > 0 ? several() : fields(),
+        count ? several(data) : fields(data),
         h(
           'div',
           { class: 'buttons' },
           action(
-            changing ? 'Change it' : many.length ? `Register ${many.length}` : 'Register',
-            denied[WRITE] ?? '',
-            submit,
+            id ? 'Change it' : count ? `Register ${count}` : 'Register',
+            obstacle(data),
+            () => submit(data),
             'main',
           ),
         ),
       ),
-      !changing && fromFile(),
+      !id && fromFile(form),
     ),
   ]
 
   /** @param {KeyboardEvent} event */
   function enter(event) {
-    if (event.key !== 'Enter' || !(event.target instanceof HTMLInputElement) || denied[WRITE]) return
+    if (event.key !== 'Enter' || !(event.target instanceof HTMLInputElement)) return
     event.preventDefault()
-    submit()
+    if (!obstacle(data)) submit(data)
   }
+}
 
-  function fields() {
-    const mode = [
-      choice(
-        'mode',
-        'Access mode',
-        capability.AccessMode ?? '',
-        ACCESS_MODES.map((mode) => [mode, modeInWords(mode)]),
-        (value) => (draft.RequestedCapabilities = [{ ...capability, AccessMode: value }, ...others]),
-      ),
-      choice(
-        'attachment',
-        'Attachment mode',
-        capability.AttachmentMode ?? '',
-        [
-          ['file-system', 'a file system'],
-          ['block-device', 'a block device'],
-        ],
-        (value) => (draft.RequestedCapabilities = [{ ...capability, AttachmentMode: value }, ...others]),
-      ),
-    ]
-    if (changing) {
-      return h('div', { class: 'fields' }, mode, map('Secrets'), map('Context'))
-    }
-    return h(
-      'div',
-      { class: 'fields' },
-      text('ID', 'ID', { needed: true, hint: there && 'There is one of this ID already: this changes it.' }),
-      text('Name', 'Name', { hint: 'For people; any text.' }),
-      choice(
-        'Namespace',
-        'Namespace',
-        draft.Namespace ?? 'default',
-        [...new Set([draft.Namespace ?? 'default', ...namespaces])].map((name) => [name, name]),
-        (value) => ([draft.Namespace, writing.there] = [value, null]),
-      ),
-      text('ExternalID', 'External ID', { hint: 'How its provider knows the disk, like vol-0a1b2c3d.' }),
-      choice(
-        'PluginID',
-        'Plugin',
-        draft.PluginID ?? '',
-        [
-          ['', 'Choose one'],
-          ...(draft.PluginID && !plugin ? [[draft.PluginID, `${draft.PluginID} (no node reports it)`]] : []),
-          ...plugins.map((row) => [
-            row.ID,
-            `${row.ID}, healthy on ${row.NodesHealthy} of ${counted(row.NodesExpected, 'node')}`,
-          ]),
-        ],
-        (value) => (draft.PluginID = value),
-      ),
-      mode,
-      MAPS.map(map),
-    )
+/** Why nothing can be sent, whatever the fields say; empty if it can. @param {Data} data */
+function obstacle(data) {
+  const { source, parsed, problem, many } = data.form
+  if (data.denied) return data.denied
+  if (source !== parsed) return 'The file is still being read.'
+  if (problem) return 'The file has an error. Correct the file, or empty its field to use the form alone.'
+  return many.some((volume, place) => faultOf(volume, data.taken[place])) ? 'A volume of the file has an error.' : ''
+}
+
+/** `taken` may be of an earlier text. @param {Volume} volume @param {Volume | undefined} taken @returns {Child} */
+const existing = (volume, taken) =>
+  taken !== undefined &&
+  taken.ID === volume.ID &&
+  taken.Namespace === (volume.Namespace || 'default') && ['A volume with this ID exists already. ', changeLink(taken)]
+
+/** The first error of one of a file's volumes. @param {Volume} volume @param {Volume | undefined} taken */
+const faultOf = (volume, taken) => existing(volume, taken) || Object.values(identityFaults(volume))[0]
+
+/** The form's errors, by field. @param {Data} data @returns {Record<string, Child>} */
+function faultsOf({ form: { draft }, taken }) {
+  const exists = existing(draft.volume(), taken[0])
+  return { ...draft.faults(), ...(exists && { ID: exists }) }
+}
+
+/** @param {Data} data */
+async function submit(data) {
+  const { form } = data
+  const { draft, many } = form
+  form.tried = true
+  draft.refusals = {} // The server may have a different answer by now.
+  if (!many.length && Object.keys(faultsOf(data)).length) {
+    redraw()
+    return /** @type {HTMLElement | null} */ (document.querySelector('[aria-invalid]'))?.focus()
   }
+  if (draft.registered) return askToChange(draft, () => forms.delete('change'))
+  const volumes = volumesOf(form)
+  const warnings = await sharedDisks(volumes)
+  if (document.querySelector('dialog[open]')) return // A second press has come while the disks were looked up.
+  askToRegister(volumes, warnings, many.length ? undefined : draft, () => forms.delete('register'))
+}
 
-  function several() {
-    return [
-      h('p', {}, `${counted(many.length, 'volume')}, registered together or not at all:`),
+/** @param {Data} data */
+const several = ({ form: { many }, taken, shared }) => [
+  h(
+    'p',
+    {},
+    `${counted(many.length, 'volume')}, registered together or not at all. Empty the file to use the form again.`,
+  ),
+  h(
+    'ul',
+    { class: 'named' },
+    many.map((volume, place) =>
       h(
-        'ul',
-        { class: 'rows' },
-        many.map((volume) => h('li', {}, h('code', {}, volume.ID), h('span', {}), h('span', {}, volume.PluginID))),
+        'li',
+        {},
+        h('code', {}, volume.ID),
+        h('small', {}, [volume.PluginID, volume.ExternalID].filter(Boolean).join(', ')),
+        remark({}, faultOf(volume, taken[place]), shared[place]),
       ),
-    ]
-  }
-
-  /** @param {string} name @param {string} label @param {{needed?: boolean, hint?: import('../dom.js').Child}} [more] */
-  function text(name, label, { needed = false, hint } = {}) {
-    const fault = (tried || draft[name]) && wrong[name]
-    return field(name, label, fault, hint, (described) =>
-      h('input', {
-        ...described,
-        id: name,
-        value: draft[name] ?? '',
-        required: needed,
-        spellcheck: 'false',
-        autocomplete: 'off',
-        oninput: (/** @type {Event} */ event) => typed(name, event),
-      }),
-    )
-  }
-
-  /** @param {string} name */
-  function map(name) {
-    const secret = changing
-      ? 'They are never shown. Leave this empty to keep them; new ones replace all.'
-      : 'Only who mounts the volume gets them.'
-    return field(
-      name,
-      name,
-      wrong[name],
-      `A line for each: name=value. ${name === 'Secrets' ? secret : ''}`,
-      (described) =>
-        h('textarea', {
-          ...described,
-          id: name,
-          rows: 2,
-          spellcheck: 'false',
-          value: lines[name] ?? '',
-          oninput: (/** @type {Event} */ event) => {
-            lines[name] = valueOf(event)
-            redraw()
-          },
-        }),
-    )
-  }
-}
-
-/** @param {string} name @param {string} label @param {string | false | undefined} fault @param {import('../dom.js').Child} hint
- * @param {(described: Record<string, string | null>) => Node} input */
-function field(name, label, fault, hint, input) {
-  const said = fault || hint
-  return h(
-    'div',
-    { class: 'labelled', key: name },
-    h('label', { for: name }, label),
-    input({ 'aria-describedby': said ? `${name}-said` : null, 'aria-invalid': fault ? 'true' : null }),
-    said && h('small', { id: `${name}-said`, class: fault ? 'problem' : '' }, fault && icon('bad'), said),
-  )
-}
-
-/** @param {string} name @param {string} label @param {string} value @param {string[][]} options @param {(value: string) => void} choose */
-function choice(name, label, value, options, choose) {
-  const onchange = (/** @type {Event} */ event) => {
-    choose(valueOf(event))
-    show() // another namespace has other rights
-  }
-  return field(name, label, writing.tried && faults()[name], '', (described) =>
-    h(
-      'select',
-      { ...described, id: name, value, onchange },
-      options.map(([choice, text]) => h('option', { value: choice, key: choice }, text)),
     ),
-  )
+  ),
+]
+
+/** An error, or else a warning, or else a hint. @param {object} props @param {Child} fault @param {Child} warning @param {Child} [hint] */
+function remark(props, fault, warning, hint) {
+  if (fault) return h('small', { ...props, class: 'problem' }, icon('bad'), h('span', {}, fault))
+  if (warning) return h('small', { ...props, class: 'hint' }, icon('warn'), h('span', {}, warning))
+  return hint && h('small', props, hint)
 }
 
 const valueOf = (/** @type {Event} */ event) => /** @type {HTMLInputElement} */ (event.target).value
 
-/** @param {string} name @param {Event} event */
-async function typed(name, event) {
-  const { draft } = writing
-  draft[name] = valueOf(event)
-  if (name === 'ID') writing.there = null
-  redraw()
-  if (name !== 'ID' || faults().ID) return
-  const id = draft.ID
-  const found = await attempt(get('volumes/find', { namespace: draft.Namespace, search: id, per_page: 20 }))
-  if (draft.ID !== id) return
-  writing.there = found.value?.Volumes.find((/** @type {Draft} */ volume) => volume.ID === id) ?? null
-  redraw()
+/** The fields on which the rights, the existing volumes and the shared disks depend. */
+const LOOKED_UP = ['ID', 'Namespace', 'ExternalID', 'PluginID']
+
+/** @param {Data} data */
+function fields(data) {
+  const { draft, tried } = data.form
+  const faults = faultsOf(data)
+  const modes = [
+    choice(
+      'AccessMode',
+      ACCESS_MODES.map((mode) => [mode, modeInWords(mode)]),
+    ),
+    choice('AttachmentMode', [
+      ['file-system', 'a file system'],
+      ['block-device', 'a block device'],
+    ]),
+  ]
+  if (draft.registered) return h('div', { class: 'fields' }, modes, ['Meta', 'Secrets', 'Context'].map(map))
+  const plugins = (data.plugins.value ?? []).map((row) => [
+    row.ID,
+    `${row.ID}, healthy on ${row.NodesHealthy} of ${counted(row.NodesExpected, 'node')}`,
+  ])
+  return h(
+    'div',
+    { class: 'fields' },
+    field('input', 'ID', { required: true }),
+    field('input', 'Name', {}, 'For people; any text.'),
+    choice(
+      'Namespace',
+      (data.namespaces.value ?? []).map(({ Name: name }) => [name, name]),
+    ),
+    field(
+      'input',
+      'ExternalID',
+      { required: true },
+      'How its provider knows the disk, like vol-0a1b2c3d. It can never change.',
+    ),
+    choice('PluginID', [['', 'Choose one'], ...plugins], ' (no node reports it)'),
+    modes,
+    MAPS.map(map),
+  )
+
+  /** @param {string} name */
+  function map(name) {
+    const secrets = draft.registered
+      ? 'They are never shown. Leave this empty to keep them; new ones replace all.'
+      : 'Only who mounts the volume gets them.'
+    const unshown = draft.unshown(name).map(([key]) => key)
+    return field('textarea', name, { rows: 2 }, [
+      'A line for each: name=value. ',
+      name === 'Secrets' && secrets,
+      unshown.length > 0 && ` These don’t fit on a line, and stay as they are: ${unshown.join(', ')}.`,
+    ])
+  }
+
+  /** @param {string} name @param {string[][]} options @param {string} [unknown] Follows a value that is no option. */
+  function choice(name, options, unknown = '') {
+    const value = draft.text(name)
+    const all = options.some(([option]) => option === value) ? options : [[value, value + unknown], ...options]
+    const items = all.map(([option, text]) => h('option', { value: option, key: option }, text))
+    return field('select', name, {}, '', items)
+  }
+
+  /** @param {string} tag @param {string} name @param {object} props @param {Child} [hint] @param {Child} [content] */
+  function field(tag, name, props, hint, content) {
+    const value = draft.text(name)
+    const fault = (tried || value) && faults[name]
+    const said = remark({ id: `${name}-said` }, fault, name === 'ExternalID' && data.shared[0], hint)
+    const oninput = (/** @type {Event} */ event) => {
+      draft.type(name, valueOf(event))
+      if (LOOKED_UP.includes(name)) show()
+      else redraw()
+    }
+    const described = { 'aria-describedby': said ? `${name}-said` : null, 'aria-invalid': fault ? 'true' : null }
+    return h(
+      'div',
+      { class: 'labelled', key: name },
+      h('label', { for: name }, LABELS[name] ?? name),
+      h(tag, { ...props, ...described, id: name, value, oninput, spellcheck: 'false', autocomplete: 'off' }, content),
+      said,
+    )
+  }
 }
 
-function fromFile() {
+/** @param {Form} form */
+function fromFile(form) {
   return h(
     'section',
     { class: 'card form' },
@@ -272,41 +287,48 @@ function fromFile() {
       rows: 16,
       class: 'code',
       spellcheck: 'false',
-      value: writing.source,
-      placeholder: 'id        = "db-1"\nname      = "orders"\ntype      = "csi"\nplugin_id = "aws-ebs0"\n…',
-      oninput: (/** @type {Event} */ event) => parse(valueOf(event)),
+      value: form.source,
+      placeholder:
+        'id          = "db-1"\ntype        = "csi"\nplugin_id   = "aws-ebs0"\nexternal_id = "vol-0a1b2c3d"\n…',
+      'aria-invalid': form.problem ? 'true' : null,
+      oninput: (/** @type {Event} */ event) => parse(form, valueOf(event)),
       ondrop: drop,
     }),
-    writing.sourceProblem && h('p', { class: 'problem', role: 'alert' }, icon('bad'), writing.sourceProblem),
+    form.problem && [
+      h('p', { class: 'problem', role: 'alert' }, icon('bad'), form.problem),
+      h(
+        'div',
+        { class: 'buttons' },
+        action('Read it again', '', () => parse(form, form.source)),
+      ),
+    ],
+    form.warnings.map((text) => h('p', { class: 'hint' }, icon('warn'), text)),
   )
+
+  /** @param {DragEvent} event */
+  async function drop(event) {
+    const file = event.dataTransfer?.files[0]
+    if (!file) return
+    event.preventDefault()
+    const field = /** @type {HTMLTextAreaElement} */ (event.target)
+    field.value = await file.text() // A drawing never overwrites the field that has the focus.
+    await parse(form, field.value)
+  }
 }
 
-/** @param {DragEvent} event */
-async function drop(event) {
-  const file = event.dataTransfer?.files[0]
-  if (!file) return
-  event.preventDefault()
-  await parse(await file.text())
-}
-
-/** @param {string} source */
-async function parse(source) {
-  writing.source = source
-  if (!source.trim()) {
-    writing.sourceProblem = ''
-    return redraw()
-  }
-  const { value, error } = await attempt(ask('volumes/parse', { method: 'POST', body: { Source: source } }))
-  if (writing.source !== source) return
-  writing.sourceProblem =
-    error?.message.replace(/^validation: file:(\d+):(\d+): /, 'Line $1, column $2: ') ??
-    value?.value.Warnings.join(' ') ??
-    ''
-  if (value) {
-    const volumes = value.value.Volumes
-    begin(volumes[0])
-    writing.there = null
-    if (volumes.length > 1) writing.many = volumes
-  }
+/** Whatever the answer is, nothing of the previous file stays. @param {Form} form @param {string} source */
+async function parse(form, source) {
+  form.source = source
+  redraw()
+  const request = { method: 'POST', body: { Source: source } }
+  const { value, error } = source.trim() ? await attempt(ask('volumes/parse', request)) : {}
+  if (form.source !== source) return
+  /** @type {Volume[]} */
+  const volumes = value?.value.Volumes ?? []
+  form.parsed = source
+  form.problem = error?.message.replace(/^validation: file:(\d+):(\d+): /, 'Line $1, column $2: ') ?? ''
+  form.warnings = value?.value.Warnings ?? []
+  form.many = volumes.length > 1 ? volumes : []
+  form.draft.file(volumes.length === 1 ? volumes[0] : undefined)
   show()
 }

@@ -117,9 +117,9 @@ export const services = listing({
       })),
     ),
   key: (/** @type {Row} */ service) => `${service.Namespace}/${service.VolumeID}`,
-  answer: (rows, more) => {
+  answer: (rows) => {
     const running = rows.filter((service) => service.State === 'running').length
-    return `${counted(rows.length, 'service')}${more ? ' on this page' : ''}, ${running} of them running.`
+    return `${counted(rows.length, 'service')}, ${running} of them running.`
   },
   columns: [
     { name: 'Volumes', cell: (service) => [volumes(service), h('div', { class: 'narrow holding' }, holder(service))] },

@@ -5,7 +5,7 @@ import { ask, attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { action } from '../parts/action.js'
 import { listing } from '../parts/listing.js'
-import { classLink, dash, namespaceTag, section, stateOf } from '../parts/pieces.js'
+import { classLink, dash, namespaceTag, rest, section, stateOf } from '../parts/pieces.js'
 import { ago } from '../parts/time_ago.js'
 import { withDenials } from '../rights.js'
 import { bytes, counted, scheduleInWords } from '../words.js'
@@ -50,9 +50,10 @@ export const snapshots = listing({
   path: 'snapshots',
   query: { namespace: '*', reverse: true },
   search: ['Name', 'VolumeID', 'ID'],
+  exact: { volume_id: 'Volume', namespace: 'Namespace' },
   completed: withDenials,
   key: (/** @type {Row} */ snapshot) => `${snapshot.PluginID} ${snapshot.ID}`,
-  answer: (rows, more) => `${counted(rows.length, 'snapshot')}${more ? ' on this page' : ''}, the newest first.`,
+  answer: (rows) => `${counted(rows.length, 'snapshot')}, the newest first.`,
   columns: [
     {
       name: 'Snapshot',
@@ -118,7 +119,12 @@ export function snapshotsCard({ rows, more, schedule }, volume, denied) {
         { class: 'entries' },
         rows.map((snapshot) => entry(snapshot, exists)),
       ),
-    more && h('p', {}, h('a', { href: to(['snapshots'], { search: rows[0]?.VolumeID }) }, 'All its snapshots')),
+    more &&
+      rest(
+        `Only the newest ${LATEST} are shown.`,
+        'All its snapshots',
+        to(['snapshots'], { volume_id: rows[0].VolumeID, namespace: rows[0].Namespace }),
+      ),
   )
 }
 

@@ -6,10 +6,12 @@ import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { action } from '../parts/action.js'
 import {
+  brokenPart,
   classLink,
   copying,
   facts,
   head,
+  labels,
   modes,
   nodeLink,
   nothing,
@@ -17,8 +19,9 @@ import {
   settings,
   stateOf,
 } from '../parts/pieces.js'
+import { firstRows, showAll } from '../parts/listing.js'
 import { belowDeadNodes, problemList } from '../parts/problems.js'
-import { snippets } from '../parts/snippets.js'
+import { forShell, serverAddress, snippet, snippets } from '../parts/snippets.js'
 import { paged } from '../parts/table.js'
 import { ago } from '../parts/time_ago.js'
 import { timeline } from '../parts/timeline.js'
@@ -46,7 +49,8 @@ export const volume = { title: ({ path }) => path[2] ?? 'Volume', load, draw, fa
 /** @typedef {import('../answers.js').HostStatusView} HostStatus */
 /** @typedef {import('../answers.js').OperationView} VolumeOperation */
 /** @typedef {import('../words.js').State} State */
-/** @typedef {{volume?: Volume, gone?: string, changes: Change[], denied: Record<string, string>,
+/** @typedef {{volume?: Volume, gone?: string, changes: Change[], parts: {error?: Error}[],
+ *   history?: import('../parts/listing.js').FirstRows, denied: Record<string, string>,
  *   steps: Map<string, State>, calls: HostStatus['Operations'], problems: import('../answers.js').ProblemView[],
  *   operations: VolumeOperation[], disk?: import('../answers.js').DiskView, usage?: import('../answers.js').VolumeUsageView,
  *   snapshots: import('./snapshots.js').OfVolume, failover: import('./failover.js').OfVolume,
@@ -55,7 +59,7 @@ export const volume = { title: ({ path }) => path[2] ?? 'Volume', load, draw, fa
  *   `gone`: the text for a volume that isn't there any more, and has a history. `steps`: by allocation, how far its
  *   node is with mounting or unmounting. `calls`: its attaches and detaches. `operations`: the newest first. */
 
-/** The history shows at most this many changes. The command line shows all. */
+/** The history shows so many changes until its reader asks for all. */
 const MOST_CHANGES = 30
 /** Claims are shown in pages of this size, because thousands may share a volume, and each costs a request. */
 const PAGE = 10
@@ -66,15 +70,15 @@ const DECIDING = ['create', 'backup-restore', 'delete']
 async function load(at, signal) {
   const [, namespace = '', id = ''] = at.path
   const path = `volume/csi/${segment(id)}`
-  const newest = { namespace, reverse: true, per_page: MOST_CHANGES }
+  const newest = { namespace, reverse: true }
   const saved = loadBackups(namespace, id, signal)
   const replicated = loadCopies(namespace, id, signal)
   const [volume, history, problems, operated, disk, usage, snapshots, failover, own, kept, overview, denied, why] =
     await Promise.all([
       attempt(get(path, { namespace }, signal)),
-      attempt(get(`${path}/history`, newest, signal)),
+      attempt(firstRows(`${path}/history`, newest, MOST_CHANGES, at, signal)),
       attempt(get(`${path}/problems`, { namespace, notices: true }, signal)),
-      attempt(get('volumes/operations', { ...newest, volume_id: id }, signal)),
+      attempt(get('volumes/operations', { ...newest, volume_id: id, per_page: MOST_CHANGES }, signal)),
       attempt(get(`${path}/disk`, { namespace }, signal)),
       attempt(get(`${path}/usage`, { namespace }, signal)),
       loadSnapshots(namespace, id, signal),
@@ -85,7 +89,7 @@ async function load(at, signal) {
       denials([WRITE, MOUNT], namespace),
       lifecycleDenial(namespace),
     ])
-  const [changes, operations, backups] = [history.value ?? [], operated.value ?? [], await saved]
+  const [changes, operations, backups] = [history.value?.rows ?? [], operated.value ?? [], await saved]
   const gone = volume.error instanceof Refused && volume.error.status === 404
   const isKnown = changes.length || operations.length || kept.length || backups.rows.length
   if (volume.error && !(gone && isKnown)) throw volume.error
@@ -94,6 +98,8 @@ async function load(at, signal) {
     volume: volume.value,
     gone: volume.error?.message,
     changes,
+    history: history.value,
+    parts: [history, problems, operated, disk, usage, own, overview],
     problems: problems.value ?? [],
     operations,
     disk: disk.value,
@@ -140,7 +146,7 @@ const claimsOf = ({ WriteClaims: writes, ReadClaims: reads, PastClaims: past }, 
 function draw(data, at) {
   const { volume, changes, operations, denied } = data
   const up = h('a', { class: 'up', href: to(['volumes']) }, icon('back'), 'Volumes')
-  const history = changes.length > 0 && section('History', timeline(changes))
+  const history = changes.length > 0 && section('History', timeline(changes), showAll(data.history, at))
   // Show the open operations, those with notes, and the newest if it failed. The history has the results of the others.
   const shown = operations.filter((row, place) => isOpen(row) || row.Notes?.length || (!place && row.State !== 'done'))
   const running = operationList(
@@ -154,7 +160,15 @@ function draw(data, at) {
   ]
   const copies = copiesCard(data.replicated)
   if (!volume)
-    return [up, head(at.path[2], stateOf(absence(data))), running, keptCard(data.kept), copies, saved, history]
+    return [
+      up,
+      head(at.path[2], stateOf(absence(data))),
+      running,
+      keptCard(data.kept) || wayBack(data, at),
+      copies,
+      saved,
+      history,
+    ]
   const { ReadClaims: reads, WriteClaims: writes, PastClaims: past } = volume
   const count = (/** @type {object} */ claims) => Object.keys(claims).length
   const using = usersOf({ Readers: count(reads), Writers: count(writes), Overview: data.overview?.Overview })
@@ -179,6 +193,7 @@ function draw(data, at) {
       backUp,
       ...volumeActions(volume, denied, data.own, !copies, data.disk?.CanDelete),
     ]),
+    brokenPart(data.parts),
     problemList(belowDeadNodes(data.problems)),
     running,
     h(
@@ -200,6 +215,7 @@ function draw(data, at) {
         'div',
         {},
         section('Details', facts(described(volume, data))),
+        volume.Meta && section('Labels', h('p', { class: 'labels' }, labels(volume.Meta))),
         settings('Parameters', volume.Parameters),
         settings('Context', volume.Context),
         snippets(volume),
@@ -229,6 +245,22 @@ function deadHosts({ volume, problems, overview, steps, replicated }) {
 /** @param {string} name */
 const fenceFirst = (name) =>
   `The node agent of ${name} is silent, and its host keeps the volume. Bring that node agent back, or fence the host.`
+
+/**
+ * The bin lacks a volume that an older release has deregistered, or whose disk has another ID too.
+ * @param {Data} data @param {Address} at
+ */
+function wayBack({ changes }, { path: [, namespace = '', id = ''] }) {
+  const options = `--address=${forShell(serverAddress())} --namespace=${forShell(namespace)}`
+  return (
+    changes[0]?.Summary === 'deregistered' &&
+    section(
+      'Not in the bin',
+      h('p', { class: 'lead' }, 'This command registers the volume again, as long as the servers’ log still has it.'),
+      snippet('Restore', `volstore volume restore ${options} -- ${forShell(id)}`, true),
+    )
+  )
+}
 
 /** Why the volume doesn't exist: it is still being created, or it was removed. @param {Data} data @returns {State} */
 function absence({ operations, gone, kept }) {

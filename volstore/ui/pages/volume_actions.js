@@ -29,7 +29,7 @@ export function volumeActions(volume, denied, facts, hasSnapshots = true, canDel
   return [
     hasSnapshots && action('Take snapshot', why, () => takeSnapshot(volume)),
     action('Grow', why, () => grow(volume)),
-    action('Change', denied[WRITE] ?? '', () => (location.hash = to(['register', volume.Namespace, volume.ID]))),
+    action('Change', why, () => (location.hash = to(['register', volume.Namespace, volume.ID]))),
     facts && action(facts.Protected ? 'Unprotect' : 'Protect', denied[WRITE] ?? '', () => protect(volume, facts)),
     action('Deregister', denied[WRITE] || guarded, () => deregister(volume, held)),
     canDelete && action('Delete', why || guarded, () => destroy(volume, held, facts?.KeepDeleted ?? ''), 'careful'),

@@ -9,8 +9,21 @@ import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { action } from '../parts/action.js'
 import { lastIndex } from '../parts/cluster.js'
-import { chip, chips, classLink, dash, dotted, head, namespaceTag, nothing, stateOf } from '../parts/pieces.js'
-import { columns, pager, table } from '../parts/table.js'
+import { LONGEST_SEARCH } from '../parts/listing.js'
+import {
+  chip,
+  chips,
+  classLink,
+  dash,
+  dotted,
+  head,
+  labels,
+  namespaceTag,
+  nothing,
+  setFilter,
+  stateOf,
+} from '../parts/pieces.js'
+import { columns, DEEPEST, pager, table } from '../parts/table.js'
 import { ago } from '../parts/time_ago.js'
 import { meter } from '../parts/usage.js'
 import { lifecycleDenialInAll, writeDenialInAll } from '../rights.js'
@@ -30,11 +43,15 @@ import { create } from './lifecycle_actions.js'
  *   Data `denied`: why the token may create no volume. `readOnly`: why it may change none. */
 
 const PAGE = 30
+/** A row shows at most so many labels. The volume's page has all. */
+const LABELS_SHOWN = 3
 /** Volumes in trouble are counted up to this many volumes, because the server must look at each volume. */
 const MOST_COUNTED = 2000
 /** The parameters of the address that change how volumes are shown, but not which volumes. */
 const ARRANGING = ['sort', 'order', 'page', 'columns']
 const UNFILTERED = { state: '', trouble: '', safety: '' }
+/** Filters that only links set, with their labels. */
+const LINKED = { label: 'Label', external_id: 'Disk', allocation_id: 'Allocation' }
 /** Filters to which only the overview leads. @type {Record<string, string>} */
 const RARE = { 'two-copies': 'Two current copies', 'not-replicated': 'Not replicated', 'backed-up': 'Recent backup' }
 
@@ -54,11 +71,13 @@ export const volumes = { title: 'Volumes', load, draw, fades: true }
 
 /** @param {Address} at @param {AbortSignal} signal @returns {Promise<Data>} */
 async function load({ query }, signal) {
-  const { namespace = '*', page = '1', columns: _, order, sort, state, trouble, safety, ...filters } = query
+  const { namespace = '*', page: asked, columns: _, order, sort, state, trouble, safety, ...filters } = query
+  const page = pageOf(asked)
   const among = JSON.stringify([session(), namespace, state, trouble, safety, filters])
   if (selected.among !== among) selected = { among, rows: new Map() }
+  const exactly = { plugin: filters.plugin_id } // To the API, `plugin_id` is only a beginning.
   /** @param {import('../api.js').Options['query']} more @returns {Promise<Found>} */
-  const find = (more) => get('volumes/find', { ...filters, namespace, per_page: 1, ...more }, signal)
+  const find = (more) => get('volumes/find', { ...filters, ...exactly, namespace, per_page: 1, ...more }, signal)
   const [found, untroubled] = await Promise.all([
     find({
       state,
@@ -67,11 +86,14 @@ async function load({ query }, signal) {
       sort,
       reverse: order === 'down',
       per_page: PAGE,
-      offset: (Number(page) - 1) * PAGE,
+      offset: (page - 1) * PAGE,
     }),
     trouble || safety ? find({}) : undefined,
     learnOffered(signal),
   ])
+  const last = Math.max(Math.ceil(found.Total / PAGE), 1)
+  if (page > last) adjust(to(['volumes'], { ...query, page: last > 1 ? last : '' }))
+  signal.throwIfAborted()
   const counts = (untroubled ?? found).Counts
   const counting = !filters.search && counts.All > 0 && counts.All <= MOST_COUNTED
   /** @param {Record<string, string>} filter */
@@ -87,6 +109,9 @@ async function load({ query }, signal) {
   ])
   return { ...offered, found, counts, troubles: { stuck, full, lacking, unsaved }, denied, readOnly }
 }
+
+/** The nearest page that the server has. @param {string} [asked] */
+const pageOf = (asked = '') => Math.min(Math.max(parseInt(asked) || 1, 1), Math.floor(DEEPEST / PAGE) + 1)
 
 /** @param {AbortSignal} signal */
 async function learnOffered(signal) {
@@ -122,7 +147,14 @@ const COLUMNS = [
     always: true,
     cell: (volume) => [
       h('a', { class: 'id', href: volumeAddress(volume) }, volume.ID),
-      h('small', {}, namespaceTag(volume.Namespace), volume.Name !== volume.ID && volume.Name),
+      h(
+        'small',
+        {},
+        namespaceTag(volume.Namespace),
+        volume.Overview?.Protected && h('span', { class: 'tag' }, 'protected'),
+        volume.Name !== volume.ID && volume.Name,
+      ),
+      h('small', { class: 'labels' }, labels(volume.Meta, LABELS_SHOWN)),
       h('small', { class: 'narrow' }, [sizeOf(volume), volume.Overview?.Class].filter(Boolean).join(', ')),
     ],
   },
@@ -222,7 +254,7 @@ const keyOf = (volume) => `${volume.Namespace}/${volume.ID} ${volume.ExternalID}
 /** @param {Data} data @param {Address} at */
 function draw({ found, counts, troubles, namespaces, plugins, classes, denied, readOnly }, at) {
   const { query } = at
-  const page = Number(query.page ?? '1')
+  const page = pageOf(query.page)
   const narrowed = Object.keys(query).some((name) => ![...ARRANGING, 'state', 'trouble', 'safety'].includes(name))
   const filters = ['class', 'namespace', 'plugin_id', 'access_mode'].filter((name) => query[name]).length
   const rare = RARE[query.safety ?? '']
@@ -231,7 +263,7 @@ function draw({ found, counts, troubles, namespaces, plugins, classes, denied, r
     head(
       'Volumes',
       summary(counts, troubles, narrowed),
-      h('a', { class: 'button wide1', href: to(['register']) }, 'Register'),
+      !denied && h('a', { class: 'button wide1', href: to(['register']) }, 'Register'),
       action('Create volume', denied, () => create({ namespace: query.namespace, volumeClass: query.class }), 'main'),
     ),
     h(
@@ -244,9 +276,10 @@ function draw({ found, counts, troubles, namespaces, plugins, classes, denied, r
         h('input', {
           type: 'search',
           'aria-label': 'Find volumes',
-          placeholder: 'ID, name or external ID',
+          placeholder: 'ID, name, external ID or label',
           value: query.search ?? '',
           oninput: type,
+          maxlength: LONGEST_SEARCH,
           spellcheck: 'false',
         }),
       ),
@@ -268,6 +301,9 @@ function draw({ found, counts, troubles, namespaces, plugins, classes, denied, r
     chips(
       'State',
       query.node_id && onNode(query.node_id),
+      Object.entries(LINKED).map(
+        ([name, label]) => query[name] && setFilter(`${label} ${query[name]}`, changed(at, { [name]: '' })),
+      ),
       rare && chip(rare, changed(at, UNFILTERED), true, found.Total),
       states(counts, troubles).map(([label, filter, count]) => {
         const wanted = { ...UNFILTERED, ...filter }
@@ -289,7 +325,8 @@ function draw({ found, counts, troubles, namespaces, plugins, classes, denied, r
       : none(narrowed || counts.All > 0),
     found.Volumes.length > 0 && pager(address, page, PAGE, found.Total),
     selectionBar(selected.rows, denied, readOnly),
-    h('p', { class: 'narrow', key: 'register' }, h('a', { href: to(['register']) }, 'Register a disk that exists')),
+    !denied &&
+      h('p', { class: 'narrow', key: 'register' }, h('a', { href: to(['register']) }, 'Register a disk that exists')),
   ]
 
   /** @param {Record<string, string>} change */
@@ -313,7 +350,12 @@ function draw({ found, counts, troubles, namespaces, plugins, classes, denied, r
         class: value ? 'chosen' : '',
         value,
         onchange: (/** @type {Event} */ event) =>
-          adjust(changed(present(), { [name]: /** @type {HTMLSelectElement} */ (event.target).value })),
+          adjust(
+            changed(present(), {
+              [name]: /** @type {HTMLSelectElement} */ (event.target).value,
+              ...(name === 'plugin_id' && { external_id: '' }),
+            }),
+          ),
       },
       h('option', { value: '' }, `${label}: any`),
       options.map(([choice, text]) => h('option', { value: choice, key: choice }, text)),
@@ -323,12 +365,7 @@ function draw({ found, counts, troubles, namespaces, plugins, classes, denied, r
   /** @param {string} node */
   function onNode(node) {
     const name = found.Volumes.flatMap((volume) => volume.HeldOn ?? []).find((held) => held.ID === node)?.Name
-    return h(
-      'a',
-      { class: 'chip', 'aria-current': 'true', href: changed(at, { node_id: '' }), title: 'Show those of all nodes' },
-      `On node ${name || short(node)}`,
-      icon('close'),
-    )
+    return setFilter(`On node ${name || short(node)}`, changed(at, { node_id: '' }))
   }
 }
 

@@ -6,10 +6,11 @@ import { h, patch } from '../dom.js'
 import { icon } from '../icons.js'
 import { short } from '../words.js'
 import { modal } from './action.js'
-import { filter } from './listing.js'
+import { filter, LONGEST_SEARCH } from './listing.js'
 
 /**
- * @typedef {{label: string, kind: string, sign: string, act: string | (() => void)}} Entry `act` is an address or a function.
+ * @typedef {{label: string, kind: string, sign: string, act: string | (() => void), denied?: () => Promise<string>}}
+ *   Entry `act` is an address or a function. An entry with `denied` is listed only once that has given no reason.
  */
 
 const EACH = 6
@@ -19,34 +20,49 @@ const LEAST = 2
 
 /**
  * The search's contexts; first those that are searched for most.
- * @type {Record<string, {kind: string, sign: string, at: (id: string, scope: string[]) => string}>}
+ * @type {Record<string, {kind: string, sign: string, list: string, at: (id: string, scope: string[]) => string}>}
  */
 const KINDS = {
   volumes: {
     kind: 'Volume',
     sign: 'volumes',
+    list: 'volumes',
     at: (id, [namespace = 'default']) => volumeAddress({ Namespace: namespace, ID: id }),
   },
   host_volumes: {
     kind: 'Host volume',
     sign: 'hostVolumes',
+    list: 'host-volumes',
     at: (id, scope) => hostVolumeAddress({ ID: scope.at(-1) ?? id }),
   },
-  classes: { kind: 'Class', sign: 'classes', at: (id) => to(['classes', id]) },
-  nodes: { kind: 'Node', sign: 'nodes', at: (id, scope) => to(['nodes', scope.at(-1) ?? id]) },
-  plugins: { kind: 'Plugin', sign: 'plugins', at: (id) => to(['plugins', id]) },
-  allocs: { kind: 'Allocation', sign: 'allocations', at: (id, scope) => to(['allocations', scope.at(-1) ?? id]) },
-  namespaces: { kind: 'Namespace', sign: 'namespaces', at: (id) => to(['volumes'], { namespace: id }) },
+  classes: { kind: 'Class', sign: 'classes', list: 'classes', at: (id) => to(['classes', id]) },
+  nodes: { kind: 'Node', sign: 'nodes', list: 'nodes', at: (id, scope) => to(['nodes', scope.at(-1) ?? id]) },
+  plugins: { kind: 'Plugin', sign: 'plugins', list: 'plugins', at: (id) => to(['plugins', id]) },
+  allocs: {
+    kind: 'Allocation',
+    sign: 'allocations',
+    list: 'allocations',
+    at: (id, scope) => to(['allocations', scope.at(-1) ?? id]),
+  },
+  namespaces: {
+    kind: 'Namespace',
+    sign: 'namespaces',
+    list: 'namespaces',
+    at: (id) => to(['volumes'], { namespace: id }),
+  },
 }
 
 let open = false
 
-/** @param {Entry[]} always Pages and actions. */
-export function palette(always) {
+/** @param {Entry[]} given Pages and actions. */
+export function palette(given) {
   if (open) return
   open = true
+  const unlisted = new Set(given.filter((entry) => entry.denied))
+  /** What the cluster has found. @type {Entry[]} */
+  let found = []
   /** @type {Entry[]} */
-  let entries = always
+  let entries = []
   let chosen = 0
   let asking = new AbortController()
   const status = h('p', { role: 'status' })
@@ -61,21 +77,32 @@ export function palette(always) {
       placeholder: 'Find anything, or go anywhere',
       autocomplete: 'off',
       spellcheck: 'false',
+      autofocus: true,
+      maxlength: LONGEST_SEARCH,
       oninput: find,
       onkeydown: move,
     })
   )
   const close = modal(
     h('h2', { class: 'unseen' }, 'Find anything'),
-    h('div', { class: 'palette' }, field, list, status),
+    h(
+      'div',
+      { class: 'palette' },
+      field,
+      h('button', { class: 'quiet', type: 'button', 'aria-label': 'Close', onclick: () => close() }, icon('close')),
+      list,
+      status,
+    ),
   )
-  field.closest('dialog')?.addEventListener('close', () => (open = false))
+  const dialog = /** @type {HTMLDialogElement} */ (field.closest('dialog'))
+  dialog.setAttribute('closedby', 'any') // A phone has no Escape, so a touch beside the palette closes it too.
+  dialog.addEventListener('close', () => (open = false))
+  for (const entry of unlisted) entry.denied?.().then((why) => !why && unlisted.delete(entry) && show())
   show()
 
   async function find() {
     const text = field.value.trim()
-    const own = always.filter((entry) => entry.label.toLowerCase().includes(text.toLowerCase()))
-    entries = own
+    found = []
     chosen = 0
     status.textContent = ''
     show()
@@ -91,23 +118,32 @@ export function palette(always) {
           signal,
         }),
       ),
-      attempt(get('volumes/find', { namespace: '*', search: text, per_page: EACH }, signal)),
-      attempt(get('classes', { filter: filter(['Name'], text), per_page: EACH }, signal)),
+      attempt(get('volumes/find', { namespace: '*', search: text, per_page: EACH + 1 }, signal)),
+      attempt(get('classes', { filter: filter(['Name'], text), per_page: EACH + 1 }, signal)),
     ])
     if (signal.aborted) return
-    // Only the second search knows external IDs, and takes several words.
+    // Only the second search knows external IDs and labels, and takes several words.
     const volumes = disks.value?.Volumes.map((/** @type {any} */ volume) => ({
       ID: volume.ID,
       Scope: [volume.Namespace],
     }))
     const named = classes.value?.map((/** @type {any} */ row) => ({ ID: row.Name }))
-    const matches = { volumes, classes: named, ...value?.value.Matches }
-    entries = [...own, ...Object.keys(KINDS).flatMap((context) => matched(context, matches[context]))]
-    status.textContent = error?.message ?? (entries.length ? '' : 'Nothing found.')
+    const matches = { classes: named, ...value?.value.Matches, ...(volumes?.length && { volumes }) }
+    found = Object.keys(KINDS).flatMap((context) => [...matched(context, matches[context]), ...others(context)])
     show()
+    status.textContent = error?.message ?? (entries.length ? '' : 'Nothing found.')
+
+    /** The way to the matches that don't fit. @param {string} context @returns {Entry[]} */
+    function others(context) {
+      const { kind, sign, list: place } = KINDS[context]
+      if ((matches[context]?.length ?? 0) <= EACH) return []
+      return [{ label: `All that contain “${text}”`, kind, sign, act: to([place], { search: text }) }]
+    }
   }
 
   function show() {
+    const text = field.value.trim().toLowerCase()
+    entries = [...given.filter((entry) => !unlisted.has(entry) && entry.label.toLowerCase().includes(text)), ...found]
     field.setAttribute('aria-activedescendant', entries.length ? `found-${chosen}` : '')
     patch(list, entries.map(option))
     list.querySelector('[aria-selected="true"]')?.scrollIntoView({ block: 'nearest' })

@@ -66,6 +66,41 @@ export function failure(error) {
   )
 }
 
+/**
+ * The first failure among the parts of a page. A part that is forbidden or doesn't exist is simply left out, but a page
+ * that hid any other failure would look as if there were nothing to show.
+ * @param {{error?: Error}[]} parts
+ */
+export function brokenPart(parts) {
+  const { error } = parts.find(({ error }) => error && !(error instanceof Refused && !isFault(error))) ?? {}
+  return error && failure(error)
+}
+
+/** @param {Refused} refusal */
+const isFault = ({ status }) => status === 429 || (status >= 500 && status !== 501)
+
+/** Says that a list is cut, and leads to the rest. @param {string} text @param {string} label @param {string} address */
+export const rest = (text, label, address) =>
+  h('p', { class: 'rest', key: text }, `${text} `, h('a', { href: address }, label))
+
+/** A filter that a link has set. A press takes it off. @param {string} label @param {string} without */
+export const setFilter = (label, without) =>
+  h(
+    'a',
+    { class: 'chip', key: label, 'aria-current': 'true', href: without, title: 'Take this filter off' },
+    label,
+    icon('close'),
+  )
+
+/** A volume's labels. Each leads to the volumes that have it. @param {Record<string, string> | null} [all] */
+export function labels(all, most = Infinity) {
+  const each = Object.entries(all ?? {}).map((label) => label.join('='))
+  return [
+    each.slice(0, most).map((label) => h('a', { class: 'tag label', href: to(['volumes'], { label }) }, label)),
+    each.length > most && `and ${each.length - most} more`,
+  ]
+}
+
 /** A filter with several choices. @param {string} label @param {Child[]} all */
 export const chips = (label, ...all) => h('div', { class: 'chips', role: 'group', 'aria-label': label }, all)
 

@@ -18,6 +18,9 @@ const NODE_ID = /\([0-9a-f-]{36}, (up|down)\)/g
 /** A notice states a risk that the owner may have chosen. @param {Cause} cause */
 export const isNotice = (cause) => cause.Weight === 'notice'
 
+/** Whether the entry stands for the problems of its kind that health doesn't list. @param {Problem} problem */
+export const isRest = (problem) => problem.ID?.endsWith('/*')
+
 /** Of several entries in a row with the same cure, only the last keeps it. @param {Cause[]} all @returns {Cause[]} */
 const curedOnce = (all) => all.map((one, place) => (one.Cure === all[place + 1]?.Cure ? { ...one, Cure: '' } : one))
 
@@ -97,7 +100,9 @@ function sentence(problem, linkedNode) {
   const { Text: text, Kind: kind, NodeID: node, PluginID: plugin, Namespace: namespace, VolumeID: volume } = problem
   const link = (/** @type {string} */ href, /** @type {string} */ label) => h('a', { href }, label)
   const hasVolumes = problem.effects?.some((effect) => effect.Kind === 'node-down')
+  const isOfNodes = /^(node|host)-/.test(kind ?? '')
   const links = [
+    isRest(problem) && (isOfNodes ? link(to(['nodes']), 'All nodes') : link(to(['volumes']), 'All volumes')),
     volume ? link(to(['volumes', namespace ?? '', volume]), volume) : plugin && link(to(['plugins', plugin]), plugin),
     node && node !== linkedNode && link(to(['nodes', node]), 'The node'),
     node && kind === 'host-down' && hasVolumes && link(to(['volumes'], { node_id: node }), 'Its volumes'),

@@ -34,11 +34,14 @@ const forJson = (value) =>
     character === '\n' ? character : character.split('').map(escaped).join(''),
   )
 
+/** The address at which commands reach the server of this page. */
+export const serverAddress = () => new URL('../', document.baseURI).href.replace(/\/$/, '')
+
 /** @param {Volume} volume */
 export function snippets(volume) {
   const { ID: id, Namespace: namespace } = volume
   const elsewhere = namespace === 'default' ? '' : ` --namespace=${forShell(namespace)}`
-  const address = new URL('../', document.baseURI).href.replace(/\/$/, '')
+  const address = serverAddress()
   const url = `${address}/v1/volume/csi/${encodeURIComponent(id)}?namespace=${encodeURIComponent(namespace)}`
   return section(
     'Copy as',
@@ -55,10 +58,10 @@ const LONGEST = 50_000
 const cut = (text) => (text.length > LONGEST ? `${text.slice(0, LONGEST)}\n… Copy it to get the rest.` : text)
 
 /** @param {string} name @param {string} text */
-const snippet = (name, text) =>
+export const snippet = (name, text, open = false) =>
   h(
     'details',
-    { class: 'snippet', key: name },
+    { class: 'snippet', key: name, open },
     h('summary', {}, name),
     h('div', {}, copying(text, name), h('pre', { tabindex: '0', 'aria-label': name }, cut(text))),
   )

@@ -104,7 +104,7 @@ export function table({ label, columns, rows, key, query = {}, address, kind, se
 const classes = ({ right, wide, buttons }) =>
   [right && 'right', buttons && 'right acts', wide && `wide${wide}`].filter(Boolean).join(' ') || null
 
-const DEEPEST = 10_000
+export const DEEPEST = 10_000
 /** The server begins no page after this number of rows. */
 
 /**
@@ -139,7 +139,7 @@ export function pager(address, page, size, total, deepest = DEEPEST) {
  */
 export function paged(all, size, { path, query }) {
   const page = Math.max(1, Math.min(parseInt(query.page ?? '') || 1, Math.ceil(all.length / size)))
-  const links = pager((change) => to(path, change), page, size, all.length, Infinity)
+  const links = pager((change) => to(path, { ...query, ...change }), page, size, all.length, Infinity)
   return { rows: all.slice((page - 1) * size, page * size), links }
 }
 

@@ -3,8 +3,8 @@
 import { volumeAddress } from '../address.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
-import { bytes, capital } from '../words.js'
-import { withCode } from './pieces.js'
+import { bytes, capital, modeInWords } from '../words.js'
+import { namespaceTag, withCode } from './pieces.js'
 import { ago, clock } from './time_ago.js'
 
 /** @typedef {import('../answers.js').ChangeView} Change */
@@ -28,8 +28,9 @@ function entry(change, named) {
       'span',
       {},
       named && change.ID && [h('a', { href: volumeAddress(change) }, change.ID), change.Incident ? ': ' : ' '],
-      change.ID ? withCode(summary(change)) : h('b', {}, capital(change.Summary)),
+      change.ID ? summary(change) : h('b', {}, capital(change.Summary)),
       change.By && !isSaidTwice(change) && h('small', {}, ` by ${change.PlainBy ?? change.By}`),
+      named && change.ID && [' ', namespaceTag(change.Namespace)],
     ),
     h('span', { class: 'when' }, ago(Date.parse(change.Time) * 1e6), h('small', {}, clock(new Date(change.Time)))),
     fields.length > 0 &&
@@ -44,7 +45,7 @@ function entry(change, named) {
             h(
               'div',
               {},
-              h('dt', {}, field.Name),
+              h('dt', {}, capital(nameOf(field.Name))),
               h(
                 'dd',
                 {},
@@ -65,16 +66,63 @@ const isSaidTwice = ({ PlainBy: caller = '', PlainSummary: words = '' }) =>
 
 const isSize = (/** @type {string} */ name) => name.includes('capacity')
 
-/** The server's words, but a growth has units. @param {Change} change */
-function summary({ Summary: released, PlainSummary: words = released, Failover: failover, Fields: fields }) {
-  if (failover) return `${failover}; ${words}`
-  const grown = fields.every((field) => isSize(field.Name)) && fields.find((field) => field.Name === 'capacity')
-  return grown && grown.Old && grown.New ? `capacity ${bytes(Number(grown.Old))} → ${bytes(Number(grown.New))}` : words
+/** The fields whose stored names say little. @type {Record<string, string>} */
+const NAMES = {
+  external_id: 'disk',
+  meta: 'labels',
+  requested_capabilities: 'access modes',
+  requested_capacity_min: 'least requested size',
+  requested_capacity_max: 'largest requested size',
+  access_mode: 'current mode',
 }
 
-/** @param {string} name @param {unknown} value */
+/** @param {string} name */
+const nameOf = (name) => NAMES[name] ?? name.replaceAll('_', ' ')
+
+/** A text shows values of at most so many characters; longer ones are only under "What changed". */
+const BRIEF = 60
+
+/** The server's words. For changed fields those have the stored values, so these are worded here. @param {Change} change */
+function summary({
+  Summary: released,
+  PlainSummary: words = released,
+  Failover: failover,
+  Fields: fields,
+  Cause: cause,
+}) {
+  if (failover) return withCode(`${failover}; ${words}`)
+  if (!words.startsWith('updated: ') || !fields.length) return withCode(words)
+  const grown = fields.every((field) => isSize(field.Name)) && fields.find((field) => field.Name === 'capacity')
+  const each = (grown ? [grown] : fields).map(({ Name: name, Old: old, New: now }) => {
+    const values = `${shown(name, old)} → ${shown(name, now)}`
+    return `${nameOf(name)} ${(old === null && now === null) || values.length > BRIEF ? 'changed' : values}`
+  })
+  return `${each.join('; ')}${cause ? ` (${cause})` : ''}`
+}
+
+/** A stored value in words. @param {string} name @param {any} value @returns {string} */
 function shown(name, value) {
   if (value === null || value === '') return 'nothing'
-  if (typeof value === 'number' && isSize(name)) return bytes(value)
-  return typeof value === 'string' ? value : JSON.stringify(value)
+  if (typeof value === 'number' && isSize(name)) return value ? bytes(value) : 'nothing'
+  if (typeof value === 'boolean' || name === 'protected') return String(value) === 'true' ? 'yes' : 'no'
+  if (name === 'access_mode') return modeInWords(value)
+  if (name === 'requested_capabilities') return value.map(capability).join(', ') || 'nothing'
+  if (name === 'mount_options')
+    return [value.FSType, value.MountFlags && 'hidden flags'].filter(Boolean).join(' with ') || 'nothing'
+  return typeof value === 'object' ? listed(value) || 'nothing' : String(value)
+}
+
+/** @param {any} stored A capability's two modes. */
+function capability(stored) {
+  const [access, attachment] = Object.values(stored)
+  return `${modeInWords(access)}${attachment === 'block-device' ? ' as a block device' : ''}`
+}
+
+/** The texts of lists and maps, however they are nested. @param {any} value @returns {string} */
+function listed(value) {
+  if (value === null || typeof value !== 'object') return String(value ?? '')
+  const each = Object.entries(value).map(([key, inner]) =>
+    Array.isArray(value) || typeof inner === 'object' ? listed(inner) : `${key}=${inner}`,
+  )
+  return each.filter(Boolean).join(', ')
 }

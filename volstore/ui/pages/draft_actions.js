@@ -1,0 +1,177 @@
+/** The dialogs that send a draft: a register, which never replaces a volume, and a change of the volume that was read. */
+
+import { to, volumeAddress } from '../address.js'
+import { attempt, get, Refused, segment } from '../api.js'
+import { h } from '../dom.js'
+import { confirm, isOutdated } from '../parts/action.js'
+import { OWN } from '../parts/conditions.js'
+import { counted } from '../words.js'
+import { differences, textOf } from './draft.js'
+
+/** @typedef {import('./draft.js').Draft} Draft */
+/** @typedef {import('./draft.js').Volume} Volume */
+
+/** The fields' names for people. @type {Record<string, string>} */
+export const LABELS = {
+  ExternalID: 'External ID',
+  PluginID: 'Plugin',
+  AccessMode: 'Access mode',
+  AttachmentMode: 'Attachment mode',
+  Meta: 'Labels',
+  RequestedCapabilities: 'Access modes',
+  MountOptions: 'Mount options',
+  RequestedTopologies: 'Topology',
+}
+
+/** @param {string[]} names */
+const inWords = (names) => names.map((name) => LABELS[name] ?? name).join(' and ')
+
+/** @param {Volume} volume */
+const placeOf = (volume) => ({ Namespace: volume.Namespace || 'default', ID: volume.ID })
+
+/** @param {Volume} volume */
+export const changeLink = (volume) =>
+  h('a', { href: to(['register', placeOf(volume).Namespace, volume.ID]) }, `Change ${volume.ID}`)
+
+/** The registered volume with this volume's ID. @param {Volume} volume @param {AbortSignal} [signal] */
+export const read = (volume, signal) =>
+  get(`volume/csi/${segment(volume.ID)}`, { namespace: placeOf(volume).Namespace }, signal)
+
+/**
+ * Warn if a volume's disk is registered already, or is that of an earlier volume of the same file.
+ * @param {Volume[]} volumes @param {AbortSignal} [signal] @returns {Promise<string[]>} For each volume a text, or ''.
+ */
+export const sharedDisks = (volumes, signal) =>
+  Promise.all(
+    volumes.map(async ({ ID: id, PluginID: plugin, ExternalID: disk }, place) => {
+      if (!plugin || !disk) return ''
+      const { value } = await attempt(get('volumes/find', { namespace: '*', plugin, external_id: disk }, signal))
+      const other = [...(value?.Volumes ?? []), ...volumes.slice(0, place)].find(
+        (row) => row.PluginID === plugin && row.ExternalID === disk,
+      )
+      if (!other) return ''
+      const which = `volume ${other.ID} in namespace ${placeOf(other).Namespace}`
+      return `The disk ${disk} belongs to ${which} already. As ${id || 'a second volume'}, it would have the same data under two names.`
+    }),
+  )
+
+/** The words by which the server's refusals name the form's fields. The most specific come first. */
+const NAMED = Object.entries({
+  Meta: /\blabel|\bmeta\b/i,
+  Secrets: /\bsecret/i,
+  Parameters: /\bparameter/i,
+  Context: /\bcontext/i,
+  ExternalID: /external ?id/i,
+  AccessMode: /capabilit|access mode/i,
+  ID: /volume id/i,
+  Name: /volume name|validation: name/i,
+})
+
+/**
+ * Put a refusal beside the field that it names. The API has no codes for fields, and a wrong guess only moves the text.
+ * @param {Draft} draft @param {unknown} error @returns {boolean} False if it names no field.
+ */
+function placed(draft, error) {
+  if (!(error instanceof Refused && [400, 409].includes(error.status))) return false
+  const words = error.message.replace(/"[^"]*"/g, '').replaceAll(` ${draft.text('ID')}:`, '')
+  const shown = NAMED.filter(([name]) => document.getElementById(name))
+  const [name] = shown.find(([, pattern]) => pattern.test(words)) ?? []
+  if (name) draft.refusals[name] = error.message.replace(/^validation: |^volume exists: .*? in this way: /, '')
+  return name !== undefined
+}
+
+/**
+ * @param {Volume[]} volumes @param {string[]} warnings @param {Draft | undefined} draft The form, unless a file has
+ *   several volumes.
+ * @param {() => void} done
+ */
+export function askToRegister(volumes, warnings, draft, done) {
+  confirm({
+    title: `Register ${draft ? volumes[0].ID : counted(volumes.length, 'volume')}?`,
+    consequence: [
+      ...warnings.map((text) => text && h('b', {}, text)),
+      'What is registered can be claimed and mounted. No disk is made or changed.',
+    ],
+    does: 'Register now',
+    danger: false,
+    about: OWN,
+    act: async (_, write) => {
+      const query = { namespace: placeOf(volumes[0]).Namespace, cas: volumes.map(() => 0).join(',') }
+      const body = { Volumes: volumes.map((volume) => ({ ...volume, ...placeOf(volume) })) }
+      const { error } = await attempt(write('volumes', { method: 'PUT', query, body }))
+      if (isOutdated(error)) throw await taken(volumes)
+      if (error && draft && placed(draft, error)) return
+      if (error) throw error
+      done()
+      location.hash = draft ? volumeAddress(placeOf(volumes[0])) : to(['volumes'], { sort: 'changed', order: 'down' })
+    },
+  })
+}
+
+/** The error for volumes of which some exist. @param {Volume[]} volumes */
+async function taken(volumes) {
+  const found = await Promise.all(volumes.map((volume) => attempt(read(volume))))
+  const there = found.flatMap(({ value }) => value ?? [])
+  const which = there.map((volume) => volume.ID).join(', ') || 'a volume with this ID'
+  const error = new Error(`Nothing was registered, because ${which} ${there[1] ? 'exist' : 'exists'} already.`)
+  return Object.assign(error, { link: there[0] && changeLink(there[0]) })
+}
+
+/** @param {Draft} draft @param {() => void} done */
+export function askToChange(draft, done) {
+  const place = placeOf(draft.volume())
+  const edited = draft.edited()
+  confirm({
+    title: `Change ${place.ID}?`,
+    consequence: [
+      edited.length
+        ? `You have changed: ${inWords(edited)}. Later mounts use the new values.`
+        : 'You have changed nothing.',
+      edited.includes('Secrets') ? 'The new secrets replace all present ones.' : 'Its secrets stay.',
+      'No disk is made or changed.',
+    ],
+    does: 'Change now',
+    danger: false,
+    about: OWN,
+    act: async (_, write) => {
+      // The body is a single volume, which is the form that even a server with strict_register takes for a change.
+      const send = () => {
+        const query = { namespace: place.Namespace, keep_secrets: true, cas: draft.registered?.ModifyIndex }
+        return attempt(write(`volume/csi/${segment(place.ID)}`, { method: 'PUT', query, body: draft.volume() }))
+      }
+      let { error } = await send()
+      if (isOutdated(error)) {
+        await catchUp(draft)
+        ;({ error } = await send())
+      }
+      if (isOutdated(error)) throw new Error('The volume has just changed again. Confirm again to try once more.')
+      if (error && placed(draft, error)) return
+      if (error) throw error
+      done()
+      location.hash = volumeAddress(place)
+    },
+  })
+}
+
+/** Go on from the volume as it is now. Throws if the user must know of that first. @param {Draft} draft */
+async function catchUp(draft) {
+  const before = /** @type {Volume} */ (draft.registered)
+  const { value: now, error } = await attempt(read(before))
+  if (error && !(error instanceof Refused && error.status === 404)) throw error
+  if (now?.CreateIndex !== before.CreateIndex) {
+    const since = now ? ', and another volume has its ID now' : ''
+    throw new Error(`Nothing was changed, because this volume has been removed${since}.`)
+  }
+  const [changed, edited] = [differences(before, now), draft.edited()]
+  draft.rebase(now)
+  // A claim moves the index too. No read shows whether it was a claim or a change of the secrets.
+  if (!changed.length && !edited.includes('Secrets')) return
+  const both = edited.filter((name) => textOf(before, name) !== textOf(now, name))
+  throw new Error(
+    `Somebody has just changed ${changed.length ? inWords(changed) : 'or claimed this volume'}. ` +
+      both
+        .map((name) => `${inWords([name])} is now: ${textOf(now, name).replaceAll('\n', ', ') || 'empty'}. `)
+        .join('') +
+      'Confirm again to write your changes over that; the fields and lines that you haven’t edited keep their new values.',
+  )
+}
