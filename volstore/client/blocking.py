@@ -90,6 +90,11 @@ class SyncClient:
     ) -> None:
         result_of(self._client.register(*volumes, namespace=namespace, create_only=create_only, cas=cas))
 
+    def plan(
+        self, *volumes: Mapping[str, Any], namespace: str = "", cas: int | Sequence[int] | None = None
+    ) -> list[dict[str, Any]]:
+        return result_of(self._client.plan(*volumes, namespace=namespace, cas=cas))
+
     def deregister(self, volume_id: str, *, force: bool = False, namespace: str = "", cas: int | None = None) -> None:
         result_of(self._client.deregister(volume_id, force=force, namespace=namespace, cas=cas))
 

@@ -202,6 +202,20 @@ class Client:
             parameters = {**_within(namespace), **keeping_secrets(volumes), **_cas(cas)}
             await self.ask("PUT", path, parameters, {"Volumes": volumes}, headers=CREATE_ONLY if create_only else None)
 
+    async def plan(
+        self, *volumes: Mapping[str, Any], namespace: str = "", cas: int | Sequence[int] | None = None
+    ) -> list[dict[str, Any]]:
+        """Ask what `register` would do with these arguments, and change nothing.
+
+        Each volume gets a row of the API's answer, with its `Action` and `Changes`, and an `Error` if it would be
+        refused. Give the rows' `ModifyIndex` to `register` as `cas`, so that it does only what was planned. A server of
+        0.7 can't plan, so HttpError is raised there.
+        """
+        if not volumes:
+            return []
+        parameters = {**_within(namespace), **keeping_secrets(volumes), **_cas(cas)}
+        return list((await self.request("PUT", "/v1/volumes/plan", parameters, {"Volumes": volumes}))["Volumes"])
+
     async def deregister(
         self, volume_id: str, *, force: bool = False, namespace: str = "", cas: int | None = None
     ) -> None:

@@ -131,13 +131,11 @@ async def test_a_folder_gets_a_file_for_each_volume(
 
 
 async def test_a_caller_that_may_save_no_backup_gets_no_secrets(server: RecordedServer, cli: Cli) -> None:
-    for command in (("export",), ("apply", "v.hcl")):
-        server.will_answer("GET", "/v1/operator/snapshot?transient=true", status=403, text="Permission denied")
-        write("v.hcl", FULL)
-        refused = await cli("volume", *command, "-secrets")
-        assert (refused.code, refused.stdout) == (1, "")
-        assert refused.stderr.startswith("Error reading the state as of now: Permission denied")
-        assert refused.stderr.endswith("(403); only a backup shows secrets\n")
+    server.will_answer("GET", "/v1/operator/snapshot?transient=true", status=403, text="Permission denied")
+    refused = await cli("volume", "export", "-secrets")
+    assert (refused.code, refused.stdout) == (1, "")
+    assert refused.stderr.startswith("Error reading the state as of now: Permission denied")
+    assert refused.stderr.endswith("(403); only a backup shows secrets\n")
 
 
 @pytest.mark.parametrize("words", ["export db.1", "export -namespace=*", "export -json", "status -json db.1"])
@@ -164,13 +162,13 @@ async def test_an_export_makes_no_folder_with_the_name_of_a_file(cli: Cli, name:
 
 
 async def test_many_volumes_are_read_in_pages_and_come_out_as_they_do_alone(registries, cli, monkeypatch):
-    _, url = await registries()
+    registry, url = await registries()
     monkeypatch.setenv("VOLSTORE_ADDR", url)
     await cli("namespace", "apply", "prod")
     write("given", FULL)
     await cli("volume", "register", "given")
-    alone = await cli("volume", "export", "-namespace=*")
-    monkeypatch.setattr("volstore.cli.volumes.definitions._MANY", 1)
+    ids = [row.id for row in registry.state.newest_volumes()]
+    alone = await cli("volume", "export", "-namespace=*", "--", *ids)
     monkeypatch.setattr("volstore.cli.volumes.definitions.read_volume", None)
     monkeypatch.setattr("volstore.api.volumes.overview.DETAILS_IN_A_PAGE", 1)
     together = await cli("volume", "export", "-namespace=*")

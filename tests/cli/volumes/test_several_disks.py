@@ -119,7 +119,7 @@ async def test_a_file_from_before_a_revert_is_outdated(run, cli, is_destroyed):
     if is_destroyed:
         await run("bin empty --yes")
     refused = await cli("volume", "apply", "-", stdin=file.encode())
-    assert (refused.code, "deregister" in refused.stdout + refused.stderr) == (1, False)
+    assert (refused.code, "deregister" in refused.stderr) == (1, False)
     assert 'present data is on "pid-3"' in refused.stderr
     await run("deregister db")
     applied = await cli("volume", "apply", "-", stdin=file.encode())

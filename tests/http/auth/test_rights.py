@@ -111,6 +111,7 @@ ADMITTED = [
     (WRITES, "setVolumeFailover setVolumeFacts putSnapshotSchedule"),
     (CLAIMS, "moveVolume"),
     ({"manager"}, "setServiceState"),
+    (READS | WRITES | {"elsewhere"}, "planVolumes"),
     (REGISTERS, "registerVolumes putVolumes parseVolumeFile restoreVolume"),
     ({"read-job"}, "listAllocations readAllocation"),
     # The right in any namespace is enough to learn that an ID is unknown.

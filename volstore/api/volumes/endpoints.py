@@ -12,7 +12,7 @@ from volstore.api.history import ReadPast, past_moment
 from volstore.api.host_volumes.endpoints import list_host_volumes
 from volstore.api.lifecycle import registering
 from volstore.api.volume_backups.yielding import make_way
-from volstore.api.volumes import cas, registers, views
+from volstore.api.volumes import cas, hidden, registers, views
 from volstore.api.volumes.body import REGISTER
 from volstore.api.volumes.facts import REQUIRE_META, FactsByVolume, with_facts
 from volstore.api.volumes.lists import ChangesView
@@ -47,6 +47,7 @@ async def _register(call: http.Call) -> http.Reply:
     command, facts = registers.command_of(call, registers.volumes_of(call))
     if not call.service.registry.state.has(levels.LEFT_OUT_STAYS):
         command = await registers.for_older_members(call, command)
+    await hidden.refuse_guesses(call, command)
     with TellingOfOtherDisks(call, command.volumes):
         try:
             return await _commit_register(call, command, facts)
@@ -153,13 +154,15 @@ REGISTER_VOLUMES = http.Write(
     name="registerVolumes",
     before_body=may_register,
     denial="csi-write-volume in the namespace of each volume and in the namespace that owns a new volume's disk, and "
-    'plugin { policy = "read" }; csi-mount-volume to change context, parameters or flags while secrets stay',
+    'plugin { policy = "read" }; csi-mount-volume to change context, parameters or flags while secrets stay, or to '
+    "repeat a mount flag that may hold a secret",
     summary="Register volumes, all or none",
     answer=views.RegisteredView,
     parameters=(
         http.NAMESPACE,
         registers.KEEP_SECRETS,
         REQUIRE_META,
+        registers.EMPTY_REMOVES,
         cas.CAS,
         http.INDEX,
         http.WAIT,

@@ -14,8 +14,8 @@ from volstore.core.store import levels
 from volstore.core.store.errors import ApiError, NotKnownToAll
 from volstore.core.volumes.commands import RegisterVolumes
 from volstore.core.volumes.merging import STRICT_REGISTER
-from volstore.core.volumes.registration import Registration
-from volstore.core.volumes.rows import REDACTED, Key, Volume
+from volstore.core.volumes.registration import NO_CONTEXT, NO_PARAMETERS, Registration
+from volstore.core.volumes.rows import KEPT_EMPTY, REDACTED, Key, Volume
 from volstore.core.volumes.validation import merge_form_refusal
 from volstore.core.wording import with_cure
 from volstore.http import toolkit as http
@@ -25,6 +25,10 @@ MISSING_ID = "missing volume ID"
 KEEP_SECRETS = http.Parameter(
     "keep_secrets", "Even empty Secrets remove no secrets. Servers of 0.7 keep secrets only with this.", http.BOOLEAN
 )
+EMPTY_REMOVES = http.Parameter(
+    "empty_removes", "An empty Context or empty Parameters remove those of an existing volume.", http.BOOLEAN
+)
+_REMOVALS = {"context": NO_CONTEXT, "parameters": NO_PARAMETERS}
 _HOW_TO_CHANGE = (
     'To change the volume, add ?cas=INDEX with the ModifyIndex that a read shows, or send it as {"Volumes": [...]}'
 )
@@ -130,12 +134,20 @@ def placed(
     if not more:
         return volumes, {}, {}, {}
     volumes = tuple([Volume(*astuple(volume)[: len(Volume.__struct_fields__)]) for volume in volumes])
-    empty = {key: volume.empty for key, volume in more.items() if volume.empty}
+    removes = call.query.flag(EMPTY_REMOVES.name)
+    empty = {key: names for key, volume in more.items() if volume.empty and (names := _noted(volume, removes=removes))}
     if call.query.flag("keep_secrets"):
         empty = {key: tuple(name for name in names if name != "secrets") for key, names in empty.items()}
     facts = {key: dict(volume.facts) for key, volume in more.items()}
     failover = {key: values.pop(FAILOVER.name) for key, values in facts.items() if FAILOVER.name in values}
     return volumes, empty, failover, {key: values for key, values in facts.items() if values}
+
+
+def _noted(volume: WithMore, *, removes: bool) -> tuple[str, ...]:
+    """Name the empty fields that mean something to the command. Unless the request says that they `remove`, most of
+    them count only for a volume with top-level modes."""
+    names = [name for name in volume.empty if volume.access_mode or name in KEPT_EMPTY or name == "secrets"]
+    return (*names, *(_REMOVALS[name] for name in volume.empty if removes and name in _REMOVALS))
 
 
 def with_advice(call: http.Call, refusal: str) -> str:

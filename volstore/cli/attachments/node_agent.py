@@ -163,7 +163,7 @@ def report(client: SyncClient, file: str, heartbeat: bool) -> None:
       {"plugin-id1": {"Provider": "ebs", "Healthy": true}}}]}
     """
     # The import is here because the node agent is started through this module, which must stay small.
-    from volstore.cli.volumes.bulk import batches
+    from volstore.cli.volumes.plans import batches
 
     given = arguments.read_parsed(file, parse_json, arguments.LARGEST_FILE_BYTES)
     if (

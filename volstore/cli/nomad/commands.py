@@ -136,11 +136,11 @@ def _named(prefix: str) -> dict[str, str]:
 
 
 def _definitions(path: str) -> dict[Key, dict[str, Any]]:
-    from volstore.cli.volumes.apply import files_in, read_volumes
+    from volstore.cli.volumes.files import files_in, read_volumes
     from volstore.formats.hcl.volume_file import definition
 
     files, _ = files_in([path])
-    return {key: definition(volume) for key, volume in read_volumes(files, "default").items()}
+    return {key: definition(volume) for key, volume in read_volumes(files, "default")[0].items()}
 
 
 def _say(copy: Copy, access_mode: str, *, alive: bool) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import time
 from collections import Counter
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
 from http.client import HTTPException
@@ -19,13 +19,15 @@ from typing import Any, NamedTuple, NoReturn
 from urllib.parse import urlencode
 
 from volstore.cli.nodes.heartbeats import Heartbeats
-from volstore.cli.volumes.bulk import Outcome, batches, deregister, register
-from volstore.cli.volumes.definitions import SAME, Change, Key, change, each, read_volume
+from volstore.cli.volumes.bulk import Outcome, deregister, register
+from volstore.cli.volumes.definitions import Key, each, read_volume
+from volstore.cli.volumes.plans import batches, plan
 from volstore.cli_common.output import Failed, complain
 from volstore.cli_common.paging import listed
 from volstore.client import BadAnswer, ClientError, HttpError, SyncClient, Unreachable, segment
 from volstore.core.volumes.rows import REDACTED
 from volstore.formats.hcl.volume_file import definition
+from volstore.protocol import plans
 
 # The part below reads Nomad's nodes, volumes and claims, and converts them to volstore's form. Fields that Nomad hides
 # are left out.
@@ -282,23 +284,25 @@ class Copy:
     def _copy(self, keys: Sequence[Key]) -> None:
         used = self._read(keys)
         there = each(used, lambda key: read_volume(self._client, key))
-        planned = [self._plan(key, used[key], there[key]) for key in used]
-        refused = self._count(register(self._client, [item for item, _ in planned if item.kind != SAME]))
+        wanted = {key: self._wanted(key, used[key], there[key]) for key in used}
+        planned = plan(self._client, [body for body, _ in wanted.values()])
+        refused = self._count(Outcome(it.action, it.key, it.error) for batch in planned for it in batch if it.error)
+        refused |= self._count(register(self._client, planned))
         self._store(list({id: stub for use in used.values() for id, stub in use.running.items()}.values()))
         for key, volume in used.items():
             self._followed |= dict.fromkeys(volume.running, key[0])
             self._claimants.pop(key, None)
             if volume.claims:
                 self._claimants[key] = set(volume.claims)
-        for item, missing in planned:
-            self.unfinished.add(item.key)
-            if there[item.key] is not None or item.name not in refused:
+        for key, (_, missing) in wanted.items():
+            self.unfinished.add(key)
+            if there[key] is not None or key not in refused:
                 self.done.update(missing)
                 before = self.refused
-                self._claims(item.key, used[item.key], there[item.key] or {})
-                if self.refused == before and item.name not in refused:
-                    self.unfinished.remove(item.key)
-                    self._definitions.pop(item.key, None)
+                self._claims(key, used[key], there[key] or {})
+                if self.refused == before and key not in refused:
+                    self.unfinished.remove(key)
+                    self._definitions.pop(key, None)
 
     def _read(self, keys: Sequence[Key]) -> dict[Key, Used]:
         """Read those of the volumes that Nomad has and shows. Nomad lists IDs with a slash, but refuses to show those
@@ -324,7 +328,7 @@ class Copy:
             self._claimants.pop(key, None)
             if (there := read_volume(self._client, key)) is not None:
                 self._claims(key, NOT_USED, there)
-                self._count(deregister(self._client, [key]))
+                self._count([deregister(self._client, key)])
             self.unfinished.discard(key)
             del self._volumes[key]
             self.beats.beat()
@@ -361,8 +365,8 @@ class Copy:
             if error.status != HTTPStatus.NOT_FOUND:
                 self._refuse_or_raise(f"allocation {allocation_id}", error)
 
-    def _plan(self, key: Key, used: Used, there: dict[str, Any] | None) -> tuple[Change, list[str]]:
-        """Work out the change that registers the volume. For a new volume, also return which fields Nomad didn't show,
+    def _wanted(self, key: Key, used: Used, there: dict[str, Any] | None) -> tuple[dict[str, Any], list[str]]:
+        """Make the body that registers the volume. For a new volume, also return which fields Nomad didn't show,
         in the words under which `done` counts them."""
         given = {**used.definition, **self._definitions.get(key, {})}
         missing = []
@@ -371,20 +375,20 @@ class Copy:
                 known = len(used.modes) == 2
                 given["RequestedCapabilities"] = [used.modes if known else self._assumed]
                 missing += [] if known else ["assumed"]
-            options = given.get("MountOptions", {})
-            if options.get("MountFlags") == [REDACTED]:
-                given["MountOptions"] = {name: value for name, value in options.items() if name != "MountFlags"}
             missing += [] if "Secrets" in given else ["without secrets"]
-        return change(given, None if there is None else definition(there), hidden=True), missing
+        if "MountOptions" in given:  # Nomad hides mount flags, so the volume keeps those that it has here.
+            known_options = {name: value for name, value in given["MountOptions"].items() if value != [REDACTED]}
+            given["MountOptions"] = definition(there or {}).get("MountOptions", {}) | known_options
+        return given, missing
 
-    def _count(self, outcomes: Iterator[Outcome]) -> set[str]:
-        """Count the results. Returns the names of the refused volumes."""
+    def _count(self, outcomes: Iterable[Outcome]) -> set[Key]:
+        """Count the results. Returns the refused volumes."""
         refused = set()
-        for _, name, refusal in outcomes:
+        for action, key, refusal in outcomes:
             if refusal:
-                self._refuse(name, refusal)
-                refused.add(name)
-            else:
+                self._refuse("/".join(key), refusal)
+                refused.add(key)
+            elif action != plans.NONE:
                 self.done["volumes"] += 1
         return refused
 

@@ -1,52 +1,37 @@
-"""Keeps volumes in files: `volstore volume apply` shows what the files would change and registers them, and `volstore
-volume export` writes such files.
+"""`volstore volume apply` shows what volume files would change, and registers them.
 
 Files of other kinds have their own commands, such as `namespace apply` and `node pool apply`.
 """
 
 from __future__ import annotations
 
-import stat
-from collections import Counter
-from collections.abc import Collection, Iterator, Sequence
-from itertools import chain
-from pathlib import Path
-from typing import Any, NoReturn
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
 
 import click
 
-from volstore.cli.volumes.bin_table import kept_volumes, show_choice
-from volstore.cli.volumes.definitions import (
-    CHANGED,
-    CREATED,
-    SAME,
-    UNKNOWN,
-    Change,
-    Key,
-    change,
-    definitions_of_backup,
-    read_definitions,
-)
-from volstore.cli.volumes.readings import Readings
-from volstore.cli_common.arguments import (
-    LARGEST_FILE_BYTES,
-    SingleDash,
-    complete_volume,
-    connected,
-    read_file,
-    stale_option,
-)
-from volstore.cli_common.output import FORMS, Failed, complain, echo, failing, write_private
-from volstore.cli_common.paging import listed
+from volstore.cli.volumes import bulk
+from volstore.cli.volumes.definitions import Key
+from volstore.cli.volumes.files import files_in, read_volumes
+from volstore.cli.volumes.plans import Batch, Planned, plan, plan_removals
+from volstore.cli.volumes.pruning import scope_of
+from volstore.cli_common.arguments import SingleDash, connected
+from volstore.cli_common.output import Failed, complain, echo, failing, print_json
 from volstore.cli_common.questions import confirm, yes_option
 from volstore.cli_common.terminal import progress
 from volstore.client import ClientError, SyncClient
 from volstore.common.text import printable
+from volstore.formats.hcl.volume_file import FILE_NAMES
+from volstore.protocol.plans import CREATE, DEREGISTER, NONE, UNKNOWN, UPDATE
 
-_SUFFIXES = (".hcl", ".json")
 _DIFFERS = 2
 """With --dry-run, the command exits with this code if something would change."""
 _REFUSED = "refused"
+_SIGNS = {CREATE: "+", UPDATE: "~", DEREGISTER: "-"}
+_DONE = {CREATE: "created", UPDATE: "changed", UNKNOWN: "set again", DEREGISTER: "deregistered", NONE: "unchanged"}
+_NAMED = 5
+"""A message about many volumes names so many of them."""
 
 
 @click.command(
@@ -54,326 +39,153 @@ _REFUSED = "refused"
     short_help="Make volumes match their files.",
     examples=[
         "volstore volume apply db1.hcl",
-        "volstore volume apply --dry-run --prune volumes/",
+        "volstore volume apply --dry-run --prune --namespace='*' volumes/",
+        "volstore volume apply --prune --namespace=prod --filter 'Meta.owner == \"shop\"' shop/",
     ],
 )
 @click.argument("paths", metavar="FILE|DIR…", nargs=-1, required=True, type=click.Path(allow_dash=True))
-@click.option("--dry-run", is_flag=True, help="Change nothing; exit 2 if something would change.")
-@click.option("--prune", is_flag=True, help="Deregister volumes of the same namespaces that are in no file.")
+@click.option("--dry-run", is_flag=True, help="Only plan; exit 2 for changes, and 1 if anything would be refused.")
+@click.option("--prune", is_flag=True, help="Deregister the volumes of --namespace that are in none of the folders.")
+@click.option("--filter", "filter_", metavar="EXPRESSION", help="Let --prune deregister only matching volumes.")
+@click.option("--json", "as_json", is_flag=True, help="Print the plan, and what was done, as JSON.")
 @yes_option
-@click.option(
-    "--secrets", "compare_secrets", is_flag=True, help="Compare secrets and mount flags, too, by a registry backup."
-)
-@click.option(
-    "--backup-key-file", metavar="FILE", type=click.Path(path_type=Path), help="Opens encrypted registry backups."
-)
 @connected
 def apply(
     client: SyncClient,
     paths: tuple[str, ...],
     dry_run: bool,
     prune: bool,
+    filter_: str | None,
+    as_json: bool,
     yes: bool,
-    compare_secrets: bool,
-    backup_key_file: Path | None,
 ) -> None:
     """Register the volumes in files, and in the .hcl and .json files of folders, unless they are unchanged.
 
-    First it shows what changes. Fields that a file leaves out stay the same, secrets too. No read shows secrets and
-    mount flags, so those in files are set each time, unless --secrets compares them; that takes the right to save a
-    backup.
+    First the server plans each volume. If it would refuse any, nothing is changed, and the exit code is 1. A volume
+    that somebody else changes after the plan is left alone.
 
-    Whatever else is in a folder is skipped with a warning. A volume that somebody else changes meanwhile is refused. A
-    volume that is refused stops no other; the exit code is 1 then.
+    A block such as context, meta or mount_options replaces the volume's whole block, and an empty block removes it.
+    What a file leaves out stays as it is, except that --prune also removes the labels of a volume whose file has none.
+
+    --prune takes only folders, and needs --namespace on the command line ('*': all namespaces).
     """
-    files, unreadable = files_in(paths)
-    given = read_volumes(files, client.connection.namespace)
-    with failing("reading volumes"):
-        there, indexes = (
-            definitions_of_backup(client, backup_key_file) if compare_secrets else _as_read(client, given.keys())
-        )
+    if filter_ is not None and not prune:
+        raise Failed("Error: --filter limits only what --prune deregisters, so it needs --prune")
+    scope = scope_of(paths, _typed_namespace(client), filter_) if prune else None
+    files, unreadable = files_in(paths, may_be_empty=lambda folder: scope is not None and scope.may_be_empty(folder))
+    given, origins = read_volumes(files, client.connection.namespace)
+    with failing("planning"):
+        surplus = scope.surplus(client, given, unreadable) if scope else {}
+        bodies = ({"Meta": {}} | body if scope and scope.has(key[0]) else body for key, body in given.items())
+        batches, removals = plan(client, bodies), plan_removals(client, surplus)
+    volumes = [*(planned for batch in batches for planned in batch), *removals]
+    counts = Counter(_REFUSED if planned.error else planned.action for planned in volumes)
+    if not as_json:
+        _show(volumes)
+    _warn(volumes, origins, of_registers=dry_run or bool(counts[_REFUSED]))
+    _complain("Error", ((planned.key, planned.error) for planned in volumes if planned.error), origins)
 
-    changes = [change(definition, there.get(key), hidden=not compare_secrets) for key, definition in given.items()]
-    namespaces = {namespace for namespace, _ in given}
-    surplus = sorted(key for key in there.keys() - given.keys() if prune and key[0] in namespaces)
-    if surplus and unreadable:
-        raise Failed(f"Nothing was changed: --prune could deregister the volumes of {printable(unreadable[0])}")
-    _show(changes, surplus)
-    _tell_of_other_disks(client, given, there)
-    if dry_run:
-        _end_dry_run(changes, surplus)
-    if surplus:
-        confirm(f"Deregister {len(surplus)} volume(s)?", yes=yes)
-    _do(client, changes, surplus, Readings(indexes, there, hidden=not compare_secrets))
-
-
-def read_volumes(files: Sequence[str], namespace: str) -> dict[Key, dict[str, Any]]:
-    """Read the volumes of these files, and return them by namespace and ID. A volume that names no namespace gets
-    `namespace`. Raises Failed."""
-    from volstore.formats.hcl.volume_file import VolumeFileError, parse
-
-    found: dict[Key, dict[str, Any]] = {}
-    wrong: list[str] = []
-    for text, name in (read_file(file, LARGEST_FILE_BYTES) for file in files):
-        try:
-            volumes = parse(text, name).volumes
-        except VolumeFileError as error:
-            wrong.append(str(error))
-            continue
-        for volume in volumes:
-            volume["Namespace"] = volume.get("Namespace") or namespace or "default"
-            key = volume["Namespace"], volume["ID"]
-            if key[0] == "*":
-                wrong.append(f"{name}: volume {key[1]} names no namespace, and --namespace='*' is none to put it in")
-            if key in found:
-                wrong.append(f"{name}: volume {'/'.join(key)} is in another file, too")
-            found[key] = volume
-    for fault in wrong:
-        complain(f"Error: {fault}")
-    if wrong:
-        raise Failed("Nothing was changed")
-    return found
+    if not (dry_run or counts[_REFUSED]):
+        if removals:
+            confirm(f"Deregister {len(removals)} volume(s)?", yes=yes)
+        _carry_out(client, batches, removals, origins, as_json=as_json)
+        return
+    if as_json:
+        print_json(_document(volumes, origins, {}))
+    else:
+        refused = f", {counts[_REFUSED]} refused" if counts[_REFUSED] else ""
+        changes = f"{counts[CREATE]} to create, {counts[UPDATE]} to change, {counts[DEREGISTER]} to deregister"
+        echo(f"{changes}{refused}; nothing was changed")
+    differs = any(counts[action] for action in _SIGNS)
+    raise click.exceptions.Exit(1 if counts[_REFUSED] else _DIFFERS if differs else 0)
 
 
-def files_in(paths: Sequence[str]) -> tuple[list[str], list[str]]:
-    """Expand folders to the files in them. Returns the files to read, and the entries that may hold volumes but can't
-    be read. Each skipped entry gets a warning. Raises Failed."""
-    files: list[str] = []
-    unreadable: list[str] = []
-    for path in paths:
-        try:
-            found = [path] if path == "-" or not Path(path).is_dir() else list(_walk(Path(path), unreadable))
-        except OSError as error:
-            raise Failed(f"Failed to read {path}: {error.strerror}") from None
-        if not found:
-            raise Failed(f"Error: there are no .hcl or .json files in {path}")
-        files += found
-    return files, unreadable
+def _typed_namespace(client: SyncClient) -> str:
+    context = click.get_current_context()
+    is_typed = context.get_parameter_source("namespace") is click.core.ParameterSource.COMMANDLINE
+    return client.connection.namespace if is_typed and context.params["namespace"] else ""
 
 
-def _walk(folder: Path, unreadable: list[str]) -> Iterator[str]:
-    for entry in sorted(folder.iterdir()):
-        try:
-            if entry.name.startswith("."):
-                _skip(entry, "it is hidden")
-            elif entry.is_dir() and entry.is_symlink():
-                _skip(entry, "it is a link to a folder")
-            elif entry.is_dir():
-                yield from _walk(entry, unreadable)
-            elif entry.suffix.lower() in (".yaml", ".yml"):
-                _skip(entry, "YAML is not read: use HCL or JSON")
-            elif entry.suffix.lower() not in _SUFFIXES:
-                _skip(entry, "its name doesn't end in .hcl or .json")
-            elif stat.S_ISREG(entry.stat().st_mode):
-                yield str(entry)
-            else:
-                _skip(entry, "it is no regular file")
-        except OSError as error:
-            _skip(entry, str(error.strerror))
-            unreadable.append(str(entry))
-
-
-def _skip(entry: Path, why: str) -> None:
-    complain(printable(f"Warning: skipped {entry}: {why}"))
-
-
-def _as_read(client: SyncClient, given: Collection[Key]) -> tuple[dict[Key, dict[str, Any]], dict[Key, int]]:
-    """Read from the server the definition and the ModifyIndex of each given volume. The other volumes in their
-    namespaces are returned too, with empty definitions, because only their existence matters."""
-    indexes: dict[Key, int] = {}
-    for namespace in sorted({namespace for namespace, _ in given}):
-        rows = listed(client, "/v1/volumes", type="csi", namespace=namespace)
-        indexes |= {(namespace, row["ID"]): row["ModifyIndex"] for row in rows}
-        if not client.of_volstore:
-            raise Failed(f"Error: {client.connection.address} is no volstore; register volumes there one by one")
-    others: dict[Key, dict[str, Any]] = {key: {} for key in indexes if key not in given}
-    return others | read_definitions(client, [key for key in indexes if key in given]), indexes
-
-
-def _show(changes: Sequence[Change], surplus: Sequence[Key]) -> None:
-    """Show the planned changes."""
-    for planned in changes:
-        if planned.kind != SAME:
-            details = f": {', '.join(planned.differences)}" if planned.differences else ""
-            echo(printable(f"{planned.kind} {planned.name}{details}"))
-    for key in surplus:
-        echo(printable(f"- {'/'.join(key)}"))
-
-
-def _tell_of_other_disks(
-    client: SyncClient, given: dict[Key, dict[str, Any]], there: dict[Key, dict[str, Any]]
+def _carry_out(
+    client: SyncClient, batches: list[Batch], removals: list[Planned], origins: dict[Key, str], *, as_json: bool
 ) -> None:
-    """List a volume's former disks if its file names another disk than it has, as a file from before a revert does."""
-    for key, volume in given.items():
-        named, present = volume.get("ExternalID"), there.get(key, {}).get("ExternalID")
-        if not named or not present or named == present:
-            continue
-        with failing("querying the bin"):
-            rows = kept_volumes(client, key[1], namespace=key[0])
-        if rows:
-            heading = f'Warning: the file of volume {"/".join(key)} names the disk "{named}"'
-            show_choice(f'{heading}, but its present data is on "{present}". Its former disks:', rows)
-
-
-def _end_dry_run(changes: Sequence[Change], surplus: Sequence[Key]) -> NoReturn:
-    kinds = Counter(change.kind for change in changes)
-    echo(f"{kinds[CREATED]} to create, {kinds[CHANGED]} to change, {len(surplus)} to deregister; nothing was changed")
-    raise click.exceptions.Exit(_DIFFERS if kinds[CREATED] or kinds[CHANGED] or surplus else 0)
-
-
-def _do(client: SyncClient, changes: Sequence[Change], surplus: Sequence[Key], readings: Readings) -> None:
     """Register and deregister, and print the results. Raises Failed if something failed."""
-    from volstore.cli.volumes.bulk import REMOVED, deregister, register
-
-    done: Counter[str] = Counter()
+    volumes = [*(planned for batch in batches for planned in batch), *removals]
+    outcomes: dict[Key, bulk.Outcome] = {}
     stopped = ""
-    wanted = [change for change in changes if change.kind != SAME]
     try:
-        with progress("Applying volumes", len(wanted) + len(surplus)) as show:
-            for kind, name, refusal in chain(register(client, wanted, readings), deregister(client, surplus, readings)):
-                if refusal:
-                    complain(f"Error: {name}: {refusal}")
-                done[_REFUSED if refusal else kind] += 1
-                show(done.total)
+        with progress("Applying volumes", sum(planned.action != NONE for planned in volumes)) as show:
+            for outcome in _outcomes(client, batches, removals):
+                outcomes[outcome.key] = outcome
+                show(lambda: len(outcomes))
     except ClientError as error:
         stopped = f"Error applying volumes: {error}; run it again to go on"
-    words = {CREATED: "created", CHANGED: "changed", UNKNOWN: "set again", REMOVED: "deregistered"}
-    summary = [f"{done[kind]} {word}" for kind, word in words.items() if done[kind]]
-    left = len(changes) + len(surplus) - done.total()
-    if left:
-        summary.append(f"{left} unchanged")
-    if summary:
-        echo(", ".join(summary))
-    if stopped or done[_REFUSED]:
-        raise Failed(stopped or f"{done[_REFUSED]} volume(s) couldn't be changed")
-
-
-# `volstore volume export` writes volumes to files that `volume apply` can read.
-
-
-_STDOUT = "-"
-_LONGEST_NAME = 200
-"""A file's name has at most so many bytes of the volume's ID, because file systems allow only 255 in all."""
-_SHOWN = 10
-"""A warning names at most so many files."""
-
-
-@click.command(
-    "export",
-    cls=SingleDash,
-    short_help="Write volumes as files that `apply` takes.",
-    examples=["volstore volume export db1", "volstore volume export --namespace='*' -o volumes"],
-)
-@click.argument("volume_ids", metavar="[ID…]", nargs=-1, shell_complete=complete_volume)
-@click.option("-o", "--out", default=_STDOUT, metavar="DIR", help="A file for each, as DIR/NAMESPACE/ID.hcl. [stdout]")
-@click.option("--json", "as_json", is_flag=True, help="Write JSON, as `PUT /v1/volumes` takes it, and not HCL.")
-@click.option("--secrets", "with_secrets", is_flag=True, help="With secrets and mount flags, from a registry backup.")
-@click.option(
-    "--backup-key-file", metavar="FILE", type=click.Path(path_type=Path), help="Opens encrypted registry backups."
-)
-@stale_option
-@connected
-def export(
-    client: SyncClient,
-    volume_ids: tuple[str, ...],
-    out: str,
-    as_json: bool,
-    with_secrets: bool,
-    backup_key_file: Path | None,
-) -> None:
-    """Write the volumes with these IDs, or all of the namespace (`--namespace='*'`: of all namespaces).
-
-    Reads show no secrets, and mount flags as [REDACTED]. `apply` and `register` keep the present ones. For an empty
-    registry, --secrets writes them into the files, which only you can read then. It reads them from a backup, so it
-    needs the right to save one.
-    """
-    if Path(out).suffix in _SUFFIXES and not Path(out).is_dir():
-        raise click.UsageError(f"-o names a folder; for one file write: > {out}")
-    if out in FORMS:
-        complain(f"Warning: -o names a folder, so the files go into {out}/; --json chooses their form")
-    if with_secrets:
-        volumes = _with_secrets(client, backup_key_file, set(volume_ids))
-    else:
-        volumes = _read_wanted(client, set(volume_ids))
-    if missing := set(volume_ids) - {volume["ID"] for volume in volumes}:
-        ids = ", ".join(sorted(missing))
-        raise Failed(f'Error exporting volumes: there is no volume {ids} in namespace "{_namespace(client)}"')
-    if not volumes:
-        complain("No CSI volumes")
-    elif out == _STDOUT:
-        echo(_text(volumes, as_json).removesuffix("\n"))
-    else:
-        written = {_write(Path(out), volume, as_json, private=with_secrets) for volume in volumes}
-        echo(f"Exported {len(written)} volume(s) to {out}")
-        if not volume_ids:
-            _tell_of_others(Path(out), _namespace(client), written)
-
-
-def _read_wanted(client: SyncClient, wanted: set[str]) -> list[dict[str, Any]]:
-    with failing("exporting volumes"):
-        keys: list[Key] = sorted((row["Namespace"], row["ID"]) for row in listed(client, "/v1/volumes", type="csi"))
-        found = read_definitions(client, [key for key in keys if not wanted or key[1] in wanted])
-    return list(found.values())
-
-
-def _with_secrets(client: SyncClient, key_file: Path | None, wanted: set[str]) -> list[dict[str, Any]]:
-    namespace = _namespace(client)
-    definitions, _ = definitions_of_backup(client, key_file)
-    return [
-        volume
-        for key, volume in sorted(definitions.items())
-        if namespace in ("*", key[0]) and (not wanted or key[1] in wanted)
-    ]
-
-
-def _namespace(client: SyncClient) -> str:
-    """Return the namespace to export; `*` stands for all namespaces."""
-    return client.connection.namespace or "default"
-
-
-def _text(volumes: list[dict[str, Any]], as_json: bool) -> str:
-    from volstore.formats.hcl import volume_file
-
+    failed = [(outcome.key, outcome.refusal) for outcome in outcomes.values() if outcome.refusal]
+    _complain("Error", failed, origins)
     if as_json:
-        return volume_file.as_json(volumes)
-    if len(volumes) == 1:
-        return volume_file.as_hcl(volumes[0])
-    return "\n".join(map(volume_file.as_block, volumes))
+        print_json(_document(volumes, origins, outcomes))
+    else:
+        done = Counter(outcome.action for outcome in outcomes.values() if not outcome.refusal)
+        done[NONE] += sum(planned.action == NONE for planned in volumes)
+        summary = [f"{done[action]} {word}" for action, word in _DONE.items() if done[action]]
+        if left := len(volumes) - done.total() - len(failed):
+            summary.append(f"{left} not tried")
+        if summary:
+            echo(", ".join(summary))
+    if stopped or failed:
+        raise Failed(stopped or f"{len(failed)} volume(s) couldn't be changed")
 
 
-def _write(directory: Path, volume: dict[str, Any], as_json: bool, *, private: bool) -> Path:
-    """Write the volume's file into the folder of its namespace, and return its path."""
-    file: Path = directory / volume["Namespace"] / f"{_file_name(volume['ID'])}.{'json' if as_json else 'hcl'}"
-    text = _text([volume], as_json).encode()
-    try:
-        file.parent.mkdir(parents=True, exist_ok=True)
-        if private:
-            write_private(file, text)
-        else:
-            file.unlink(missing_ok=True)  # Never write through a link that somebody may have put there.
-            with file.open("xb") as new:
-                new.write(text)
-    except OSError as error:
-        raise Failed(f"Error writing {file}: {error.strerror}") from None
-    return file
+def _outcomes(client: SyncClient, batches: list[Batch], removals: list[Planned]) -> Iterator[bulk.Outcome]:
+    """Nothing is deregistered after a register has failed, because its volume may be meant to replace another."""
+    has_failed = False
+    for outcome in bulk.register(client, batches):
+        has_failed |= bool(outcome.refusal)
+        yield outcome
+    for planned in () if has_failed else removals:
+        yield bulk.deregister(client, planned.key, planned.answer["ModifyIndex"])
 
 
-def _file_name(id: str) -> str:
-    """Make a file's name from a volume's ID, which never contains `/` or `%`. A leading dot is escaped, because it
-    would hide the file. A long ID is cut, and gets a hash to stay unique."""
-    name = f"%2E{id[1:]}" if id.startswith(".") else id
-    data = name.encode()
-    if len(data) <= _LONGEST_NAME:
-        return name
-    import hashlib
-
-    return f"{data[:_LONGEST_NAME].decode(errors='ignore')}%{hashlib.sha256(data).hexdigest()[:16]}"
+def _show(volumes: Sequence[Planned]) -> None:
+    for planned in volumes:
+        if planned.action in _SIGNS and not planned.error:
+            details = f": {', '.join(differences)}" if (differences := planned.differences) else ""
+            echo(printable(f"{_SIGNS[planned.action]} {planned.name}{details}"))
 
 
-def _tell_of_others(directory: Path, namespace: str, written: set[Path]) -> None:
-    """Warn about files of an earlier export whose volumes are gone, because `apply` would register them again."""
-    found = (file for file in sorted(directory.glob(f"{namespace}/*")) if file.suffix.lower() in _SUFFIXES)
-    others = [str(file) for file in found if file not in written]
-    if others:
-        shown = ", ".join(others[:_SHOWN]) + ("…" if len(others) > _SHOWN else "")
-        complain(f"Warning: {len(others)} file(s) are of no volume that was exported: {shown}")
+def _warn(volumes: Sequence[Planned], origins: dict[Key, str], *, of_registers: bool) -> None:
+    """Print the plan's warnings. `of_registers` includes those that the real registers would print."""
+    warnings: list[tuple[Key, str]] = []
+    for planned in volumes:
+        texts = list(planned.answer["Warnings"]) if of_registers and planned.action != NONE else []
+        for name in map(FILE_NAMES.__getitem__, planned.answer["Kept"]):
+            texts.append(f"it keeps its {name}, which its file leaves out; to remove that, write {name} {{}}")
+        if UNKNOWN in planned.answer["Hidden"].values():
+            texts.append("only a token with csi-mount-volume can compare its secrets and mount flags; apply sets them")
+        warnings += [(planned.key, text) for text in texts if not planned.error]
+    _complain("Warning", warnings, origins)
+
+
+def _complain(kind: str, texts: Iterable[tuple[Key, str]], origins: dict[Key, str]) -> None:
+    """Print each cause once. Texts have the same cause if they differ only in where they name their own volume."""
+    by_cause: defaultdict[str, list[tuple[Key, str]]] = defaultdict(list)
+    for key, text in texts:
+        by_cause[text.replace(f": {key[1]}:", ":").replace(f"volume {key[1]} ", "volume ", 1)].append((key, text))
+    for (key, text), *others in by_cause.values():
+        names = ["/".join(other) for other, _ in others[:_NAMED]] + ["…"] * (len(others) > _NAMED)
+        more = f" (and likewise {len(others)} more: {', '.join(names)})" if others else ""
+        complain(f"{kind}: {'/'.join(key)}: {text}{f' [{origins[key]}]' if key in origins else ''}{more}")
+
+
+def _document(volumes: Sequence[Planned], origins: dict[Key, str], outcomes: dict[Key, bulk.Outcome]) -> dict[str, Any]:
+    """The output of --json. It lists all volumes that don't simply match their files."""
+    rows = []
+    for planned in volumes:
+        outcome = outcomes.get(planned.key)
+        done = {"Done": outcome is not None and not outcome.refusal, "File": origins.get(planned.key, "")}
+        rows.append(planned.answer | done | {"Error": outcome.refusal if outcome else planned.error})
+    counts = Counter(_REFUSED if row["Error"] else row["Action"] for row in rows)
+    return {
+        "Counts": {action: counts[action] for action in (*_DONE, _REFUSED)},
+        "Volumes": [row for row in rows if row["Action"] != NONE or row["Error"] or row["Kept"]],
+    }

@@ -46,7 +46,7 @@ _MODULES = {
     "revert": "volstore.cli.volumes.kept:revert",
     "bin": "volstore.cli.volumes.kept:bin_group",
     "apply": "volstore.cli.volumes.apply:apply",
-    "export": "volstore.cli.volumes.apply:export",
+    "export": "volstore.cli.volumes.export:export",
     "claim": "volstore.cli.claims:claim",
     "release": "volstore.cli.claims:release",
     "detach": "volstore.cli.claims:detach",

@@ -157,9 +157,13 @@ def check_deregister(state: State, command: DeregisterVolume) -> Refusal | None:
     return Refusal(409, f"volume in use: {volume.id}: claimed by {holders(state, volume)}")
 
 
+def deregister_refusal(state: State, command: DeregisterVolume) -> Refusal | None:
+    return check_deregister(state, command) or _attached_refusal(state, state.volume(command.namespace, command.id))
+
+
 def _deregister_volume(state: State, command: DeregisterVolume) -> Refusal | None:
     volume = state.volume(command.namespace, command.id)
-    refusal = check_deregister(state, command) or _attached_refusal(state, volume)
+    refusal = deregister_refusal(state, command)
     if refusal is not None or volume is None:
         return refusal
     keep_deregistered(state, volume)

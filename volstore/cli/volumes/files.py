@@ -1,0 +1,92 @@
+"""Finds volume files in folders, and reads their volumes."""
+
+from __future__ import annotations
+
+import stat
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+from volstore.cli.volumes.definitions import Key
+from volstore.cli_common.arguments import LARGEST_FILE_BYTES, read_file
+from volstore.cli_common.output import Failed, complain
+from volstore.common.text import printable
+
+SUFFIXES = (".hcl", ".json")
+
+
+def read_volumes(files: Sequence[str], namespace: str) -> tuple[dict[Key, dict[str, Any]], dict[Key, str]]:
+    """Read the volumes of these files, and return them and the names of their files by namespace and ID. A volume that
+    names no namespace gets `namespace`. Raises Failed."""
+    from volstore.formats.hcl.volume_file import VolumeFileError, parse
+
+    found: dict[Key, dict[str, Any]] = {}
+    origins: dict[Key, str] = {}
+    wrong: list[str] = []
+    for text, name in (read_file(file, LARGEST_FILE_BYTES) for file in files):
+        try:
+            volumes = parse(text, name).volumes
+        except VolumeFileError as error:
+            wrong.append(str(error))
+            continue
+        for volume in volumes:
+            volume["Namespace"] = volume.get("Namespace") or namespace or "default"
+            key = volume["Namespace"], volume["ID"]
+            if not isinstance(key[0], str):
+                wrong.append(f"{name}: the Namespace of volume {key[1]} must be a text")
+                continue
+            if key[0] == "*":
+                wrong.append(f"{name}: volume {key[1]} names no namespace, and --namespace='*' is none to put it in")
+            if key in found:
+                wrong.append(f"{name}: volume {'/'.join(key)} is in another file, too: {origins[key]}")
+            found[key], origins[key] = volume, name
+    for fault in wrong:
+        complain(f"Error: {fault}")
+    if wrong:
+        raise Failed("Nothing was changed")
+    return found, origins
+
+
+def files_in(
+    paths: Sequence[str], *, may_be_empty: Callable[[Path], bool] = lambda folder: False
+) -> tuple[list[str], list[str]]:
+    """Expand folders to the files in them. Returns the files to read, and the entries that may hold volumes but can't
+    be read. Each skipped entry gets a warning. Raises Failed."""
+    files: list[str] = []
+    unreadable: list[str] = []
+    for path in paths:
+        try:
+            found = [path] if path == "-" or not Path(path).is_dir() else list(_walk(Path(path), unreadable))
+        except OSError as error:
+            raise Failed(f"Failed to read {path}: {error.strerror}") from None
+        if not found and not may_be_empty(Path(path)):
+            raise Failed(f"Error: there are no .hcl or .json files in {path}")
+        files += found
+    return files, unreadable
+
+
+def _walk(folder: Path, unreadable: list[str]) -> Iterator[str]:
+    for entry in sorted(folder.iterdir()):
+        try:
+            if entry.name.startswith("."):
+                _skip(entry, "it is hidden")
+            elif entry.is_dir() and entry.is_symlink():
+                _skip(entry, "it is a link to a folder")
+                unreadable.append(str(entry))
+            elif entry.is_dir():
+                yield from _walk(entry, unreadable)
+            elif entry.suffix.lower() in (".yaml", ".yml"):
+                _skip(entry, "YAML is not read: use HCL or JSON")
+            elif entry.suffix.lower() not in SUFFIXES:
+                _skip(entry, "its name doesn't end in .hcl or .json")
+            elif stat.S_ISREG(entry.stat().st_mode):
+                yield str(entry)
+            else:
+                _skip(entry, "it is no regular file")
+        except OSError as error:
+            _skip(entry, str(error.strerror))
+            unreadable.append(str(entry))
+
+
+def _skip(entry: Path, why: str) -> None:
+    complain(printable(f"Warning: skipped {entry}: {why}"))
