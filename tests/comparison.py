@@ -140,6 +140,8 @@ class Comparison:
     differences: list[str] = field(default_factory=list)
     compared: int = 0
     step: int = 0
+    unchanged_since: dict[int, int] = field(default_factory=dict)
+    """For the recorded index of a register that changed nothing, the index of its volume's last change."""
     _moments: dict[str, dict[int, int]] = field(default_factory=dict)
     _names: dict[str, str] = field(default_factory=dict)
 
@@ -232,6 +234,8 @@ class Comparison:
 
     def _note_moment(self, what: str, kind: str, recorded: int, ours: int) -> None:
         known = self._moments.setdefault(kind, {})
+        if kind == "volume":
+            recorded = self.unchanged_since.get(recorded, recorded)
         if known.setdefault(recorded, ours) != ours:
             self.differ(f"{what}: index {ours} where {known[recorded]} was before (recorded {recorded})")
 

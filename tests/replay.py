@@ -61,6 +61,8 @@ class Replay:
     async def file(self, name: str) -> list[str]:
         """Play tests/reference/NAME to its end; the differences."""
         steps = [json.loads(line) for line in (REFERENCE / name).read_text().splitlines()]
+        # This story registers one file twice, which moves the volume's index only in Nomad.
+        self.comparison.unchanged_since = {14: 11} if name == "cli-0.11.3.jsonl" else {}
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=60)) as session:
             for place, step in enumerate(steps):
                 self.comparison.step = place + 1

@@ -275,7 +275,7 @@ async def test_a_register_that_must_only_create_refuses_an_existing_volume(api: 
 async def test_a_write_with_cas_is_refused_once_the_volume_has_changed(api: Api, client: Client) -> None:
     await client.register(volume("v1"), volume("v2"), cas=[0, 0])
     read_at = api.registry.state.volume("default", "v1").modify_index
-    await client.register(volume("v1"), cas=read_at)
+    await client.register(volume("v1", Meta={"owner": "a"}), cas=read_at)
     for write in (client.register(volume("v1"), cas=0), client.deregister("v1", cas=read_at)):
         with pytest.raises(HttpError) as caught:
             await write
