@@ -22,6 +22,8 @@ from tests import chance
 from tests.comparison import Answer, Comparison
 
 REFERENCE = Path(__file__).parent / "reference"
+_REGISTERED_UNCHANGED = {"cli-0.11.3.jsonl": {14: 11}, "volumes.jsonl": {14: 13}}
+"""These stories repeat a register, which moves the volume's index only in Nomad."""
 
 Step = dict[str, Any]
 Covers = Callable[[str, str], bool]
@@ -61,8 +63,7 @@ class Replay:
     async def file(self, name: str) -> list[str]:
         """Play tests/reference/NAME to its end; the differences."""
         steps = [json.loads(line) for line in (REFERENCE / name).read_text().splitlines()]
-        # This story registers one file twice, which moves the volume's index only in Nomad.
-        self.comparison.unchanged_since = {14: 11} if name == "cli-0.11.3.jsonl" else {}
+        self.comparison.unchanged_since = _REGISTERED_UNCHANGED.get(name, {})
         async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=60)) as session:
             for place, step in enumerate(steps):
                 self.comparison.step = place + 1

@@ -331,7 +331,7 @@ def undone(row: Volume | None, change: Change) -> Volume | None:
     if change.cut:
         raise CanNotUndo
     if change.gone:
-        return change.row
+        return change.row and with_labels(change.row, change.row.meta)  # Every form is decoded as the longest form.
     if row is None:
         raise CanNotUndo
     before: dict[str, Any] = {
