@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 
 from volstore.cli.operator import init
-from volstore.cli.volumes import apply
+from volstore.cli.volumes import export
 from volstore.cli_common.output import Failed
 
 
 def test_an_export_replaces_the_link(tmp_path: Path) -> None:
     (tmp_path / "default").mkdir()
     (tmp_path / "default/v.json").symlink_to(tmp_path / "victim")
-    file = apply._write(tmp_path, {"Namespace": "default", "ID": "v"}, True, private=False)
+    file = export._write(tmp_path, {"Namespace": "default", "ID": "v"}, True, private=False)
     assert '"v"' in file.read_text()
     assert not (tmp_path / "victim").exists()
 

@@ -39,7 +39,8 @@ async def guarded() -> AsyncIterator[Api]:
             "/v1/volume/csi/x",
             {"Volumes": [volume("x")]},
             "csi-write-volume in the namespace of each volume and in the namespace that owns a new volume's disk, and "
-            'plugin { policy = "read" }; csi-mount-volume to change context, parameters or flags while secrets stay',
+            'plugin { policy = "read" }; csi-mount-volume to change context, parameters or flags while secrets stay, '
+            "or to repeat a mount flag that may hold a secret",
         ),
         (
             "GET",
