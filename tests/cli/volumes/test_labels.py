@@ -47,7 +47,7 @@ async def test_a_file_keeps_labels_unless_it_has_the_block(site, cli):
     assert labels(site) == {}
 
 
-@pytest.mark.parametrize("words", ["export db", "export db --json", "status --json db"])
+@pytest.mark.parametrize("words", ["export db", "export db --json", "export db --secrets", "status --json db"])
 async def test_what_a_command_prints_brings_the_labels_back(site, cli, words):
     printed = (await cli("volume", *words.split())).stdout
     await register(cli, FILE + "meta {}")

@@ -52,6 +52,7 @@ def test_a_key_is_kept_until_ten_minutes_of_log_time_have_passed() -> None:
     machine = machine_with_plugin()
     start = machine.clock
     first = machine.do(REGISTER, key=KEY, time=start)
+    assert machine.do(DeregisterVolume("default", "v"), time=start).status == 200  # Now a register has an effect.
     assert machine.do(REGISTER, key=KEY, time=start + 600 * SECOND - 1) == first
     later = machine.do(REGISTER, key=KEY, time=start + 600 * SECOND)
     assert later.index > first.index
