@@ -177,8 +177,9 @@ class ChangeContext(Frozen, frozen=True):
 
 
 def origin_field(name: str, text: str) -> tuple[FieldMoved, ...]:
-    """Return the field, BACKUP_NAME or SOURCE, that says where a change has taken the volume's data from."""
-    return (FieldMoved(name, msgspec.Raw(_encode("")), msgspec.Raw(_encode(text))),)
+    """Return the field, BACKUP_NAME or SOURCE, that says where a change has taken the volume's data from. An empty text
+    gives no field."""
+    return (FieldMoved(name, msgspec.Raw(_encode("")), msgspec.Raw(_encode(text))),) if text else ()
 
 
 def source_in(change: Change) -> str:

@@ -84,7 +84,7 @@ class Recorder:
 
     def name_source(self, state: Present, key: tuple[str, str], words: str) -> None:
         """Name any other source from which the volume is about to get its data. Its next change records the words."""
-        if words and state.has(levels.SOURCES_IN_HISTORY):
+        if state.has(levels.SOURCES_IN_HISTORY):
             self._origins[key] = history_changes.origin_field(history_changes.SOURCE, words)
 
     @property
