@@ -55,6 +55,7 @@ PARTS = {
     "outage": Part(outage.rows, offline=True),
     "etcd": Part(peers.against_etcd, "etcd"),
     "requests": Part(peers.other_requests, in_manual=False),
+    "clients": Part(peers.many_clients, in_manual=False),
     "mounts": Part(mounts.rows, "against", in_manual=False),
     "storage": Part(storage.rows, in_manual=False),
     "copies": Part(copies.rows, "`cp -a` and a sync", in_manual=False),

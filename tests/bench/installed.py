@@ -10,7 +10,7 @@ import shutil
 import ssl
 import tempfile
 import uuid
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
@@ -59,12 +59,15 @@ def bootstrap(url: str) -> None:
 
 
 @contextmanager
-def installed(folder: Path, count: int, *flags: str) -> Iterator[list[Agent]]:
-    """`count` running servers that accept TOKEN."""
+def installed(
+    folder: Path, count: int, *flags: str, prepare: Callable[[Agent], None] = lambda server: None
+) -> Iterator[list[Agent]]:
+    """`count` running servers that accept TOKEN. `prepare` may change each server before it starts."""
     with agents(folder, count, *_FLAGS, *flags) as servers:
         for server in servers:
             server.scheme = "https"
             server.flags += certificates().flags(server.name)
+            prepare(server)
             server.start()
         bootstrap(servers[0].url)
         yield servers

@@ -310,6 +310,28 @@ async def _against_etcd(options: Options) -> list[Row]:
             return [await _writes("registers", ours, puts, clients, options) for clients in (1, 32, 256)]
 
 
+def many_clients(options: Options) -> list[Row]:
+    """Registers of 32 and of 256 clients, in both orders. Each order has a new cluster, because a run leaves its
+    volumes to the next."""
+    if ensure("wrk"):
+        sys.exit(2)
+    return [row for order in ((32, 256), (256, 32)) for row in asyncio.run(_in_order(order, options))]
+
+
+async def _in_order(order: tuple[int, int], options: Options) -> list[Row]:
+    with ExitStack() as stack:
+        async with client_session() as session:
+            ours = await _volstore(session, stack, options.seconds, plain=False)
+            await ours.fill(1)
+            loads = [partial(ours.timed, partial(ours.registers, clients)) for clients in order]
+            runs = await _in_turn(loads, options.rounds)
+    notes = [f"p99 {short(run['p99_ms'])} ms; CPU {short(run['cpu_us'])} µs" for run in runs]
+    return [
+        Row(f"registers, {clients} clients, {place}", run["per_s"], "/s", note=note)
+        for clients, place, run, note in zip(order, ("first", "second"), runs, notes, strict=True)
+    ]
+
+
 def other_requests(options: Options) -> list[Row]:
     """The rates that are held against no peer."""
     if ensure("wrk"):
