@@ -24,7 +24,10 @@ IN_TEXT = ""
 OF_HOST = ""
 """This stands for the cure of a kind that always follows from a dead host. No check says what to do with such a host,
 because `volstore/api/health/dead_hosts.py` does."""
-_NAMED = 3
+REST = "*"
+"""This is the subject of an entry that stands for all those problems of its kind that aren't listed singly."""
+NAMED = 3
+"""An entry for many volumes names so many of them."""
 
 
 class Kind(NamedTuple):
@@ -116,6 +119,12 @@ def per_namespace(kind: str, volumes: Iterable[Key], one: str, many: str) -> Ite
     for key in volumes:
         groups.setdefault(key[0], []).append(key)
     for namespace, keys in sorted(groups.items()):
-        names = listed([label(key) for key in sorted(keys)[:_NAMED]], len(keys))
-        text = many.format(f"{len(keys)} volumes ({names})") if keys[1:] else one.format(f"volume {names}")
-        yield Problem(kind, text, "", "", namespace, "" if keys[1:] else keys[0][1], namespace, len(keys))
+        yield of_namespace(kind, namespace, keys, len(keys), one, many)
+
+
+def of_namespace(kind: str, namespace: str, some: Iterable[Key], number: int, one: str, many: str) -> Problem:
+    """Make the entry of `per_namespace` for `number` volumes, of which `some` must include the first NAMED."""
+    first = sorted(some)[:NAMED]
+    names = listed(list(map(label, first)), number)
+    text = many.format(f"{number} volumes ({names})") if number > 1 else one.format(f"volume {names}")
+    return Problem(kind, text, "", "", namespace, "" if number > 1 else first[0][1], namespace, number)

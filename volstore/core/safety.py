@@ -17,7 +17,7 @@ from volstore.core.standbys.states import desired_state
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue
 from volstore.core.volume_backups.problems import is_overdue
-from volstore.core.volume_backups.rows import Repository, Saved
+from volstore.core.volume_backups.rows import Plan, Repository, Saved
 from volstore.core.volume_backups.settings import DAY, pause_of
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import node_name
@@ -56,7 +56,12 @@ def has_recent_backup(state: State, volume: Volume, now: int) -> bool:
     # A new schedule isn't overdue yet, however old the last backup is, so the backup's own age counts too.
     newest = filter(None, (last_reliable(state, volume, row) for row in catalogue.repositories_of(state, volume)))
     ages = (max(now - saved.time * 10**9, state.log_time - saved.listed_at) for saved in newest)
-    return any(age <= 2 * max(plan.every, DAY) for age in ages)
+    return any(age <= recent_for(plan) for age in ages)
+
+
+def recent_for(plan: Plan) -> int:
+    """For how long a backup counts as recent."""
+    return 2 * max(plan.every, DAY)
 
 
 def why_no_failover(state: State, service: Key) -> str:

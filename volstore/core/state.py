@@ -6,7 +6,7 @@ Only `fsm.py` and the appliers call them.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from hashlib import blake2b
 from typing import Any
@@ -206,11 +206,21 @@ class State:
     def volume(self, namespace: str, id: str) -> Volume | None:
         return self._volumes.table.get((namespace, id))
 
-    def volumes(self, query: VolumeQuery, after: Key | None = None) -> Iterator[Volume]:
-        """The volumes that match `query`, by namespace and ID (bytewise), strictly after the key `after`. Unfiltered
-        and prefix lists cost only what they yield; other filters start from the narrowest index.
+    def volumes(self, query: VolumeQuery, after: Key | None = None, *, reverse: bool = False) -> Iterator[Volume]:
+        """The volumes that match `query`, by namespace and ID (bytewise) or in `reverse`, strictly after the key
+        `after` in that order. Unfiltered and prefix lists cost only what they yield; other filters start from the
+        narrowest index.
         """
-        return self._volumes.matching(query, after)
+        return self._volumes.matching(query, after, reverse)
+
+    def volumes_changed_since(self, index: int) -> set[Key] | None:
+        """The keys of the volumes that were added or changed after `index`; None if not all of them are known. It
+        differs between members, so no applier may ask."""
+        return self._volumes.changed_since(index)
+
+    def watch_volumes(self, watcher: Callable[[Volume | None, Volume | None], None]) -> None:
+        """Add one of the table's `watchers` (store/tables.py)."""
+        self._volumes.table.watchers.append(watcher)
 
     def volumes_in(self, namespace: str) -> Iterator[Volume]:
         """Return the volumes of one namespace, sorted by ID."""
@@ -248,6 +258,9 @@ class State:
     def volume_waits_for_encoding(self, namespace: str, id: str) -> bool:
         """It differs between members, so no applier may ask."""
         return self._volumes.table.waits((namespace, id))
+
+    def volume_count_in(self, namespace: str) -> int:
+        return self._volumes.count(namespace)
 
     def volume_count(self) -> int:
         return len(self._volumes.table)
@@ -343,6 +356,10 @@ class State:
     def first_on_disk(self, plugin_id: str, external_id: str) -> Volume | None:
         """The disk's first volume by namespace and ID. To learn whose disk it is, ask `lives.main_volume`."""
         return self._volumes.first_on_disk(plugin_id, external_id)
+
+    def keys_on_disk(self, plugin_id: str, external_id: str) -> Iterable[Key]:
+        """The keys of the disk's volumes, in order and without a copy."""
+        return self._volumes.keys_on_disk(plugin_id, external_id)
 
     def on_disk_in(self, plugin_id: str, external_id: str, namespace: str) -> list[Volume]:
         """The disk's volumes in one namespace, by ID."""

@@ -144,7 +144,8 @@ async def test_the_cures_of_a_lost_local_disk_name_its_backup_and_give_nothing_u
     volume = replace(state.volume("default", "db"), topologies=(Topology({"node": "gone"}),))
     monkeypatch.setattr(problems, "_title", lambda *_: "a fresh host's storage")
     gone = problems._disk_gone(state, volume, SimpleNamespace(node_id="n", plugin_id="p"))
-    (stranded,) = unreachable.among(state, [volume])
+    state.put_volume(volume)
+    (stranded,) = unreachable.of_all(state)
     for text in (gone.text, stranded.why):
         assert text.endswith(f"`volstore volume revert --from-backup={saved} -- db`")
 

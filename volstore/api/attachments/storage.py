@@ -4,31 +4,28 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Generator, Iterator
-from functools import partial
+from collections.abc import Generator, Iterator, Mapping
+from functools import cache
 from typing import Annotated
 
 from msgspec import Meta
 from prometheus_client.core import Metric
 
 from volstore.api.attachments.copies import note_pool
-from volstore.api.common.resource import immediate
 from volstore.api.common.views import View, encode
+from volstore.api.health.catching_up import catch_up
 from volstore.core.state import State
-from volstore.core.usage.problems import DISK_GONE, STORAGE_FAULT, of_storages
+from volstore.core.usage import ledgers
+from volstore.core.usage.problems import count_faults
 from volstore.core.usage.storage_board import NEARLY_FULL, Contents, Limit, Report, StorageBoard
 from volstore.core.usage.storages import (
     BIN,
     KEPT,
     SNAPSHOTS,
-    USES,
     VOLUMES,
     Storage,
-    Taker,
-    bytes_of,
     is_to_list,
     storages,
-    takers,
 )
 from volstore.core.wording import absence, node_name
 from volstore.http import toolkit as http
@@ -189,19 +186,15 @@ def _why_stale(state: State, storage: Storage) -> str:
     return "no node reports it"
 
 
-def _view(state: State, storage: Storage, found: list[Taker]) -> StorageView:
-    def taken(use: str) -> SpaceTakenView:
-        some = [taker for taker in found if taker.use == use]
-        return SpaceTakenView(bytes_of(some), len(some), sum(taker.bytes is None for taker in some))
-
+def _view(state: State, storage: Storage, taken: Mapping[str, ledgers.Taken]) -> StorageView:
     def percent(limit: Limit) -> int:
         return limit.used * 100 // (limit.used + limit.available or 1)
 
     said = storage.measured
     return StorageView(
-        bin=taken(BIN),
+        bin=SpaceTakenView(*taken[BIN]),
         has_fault=any(said.is_current and said.report.faults for said in storage.said),
-        kept=taken(KEPT),
+        kept=SpaceTakenView(*taken[KEPT]),
         limits=[LimitView(limit.available, limit.kind, percent(limit), limit.used) for limit in said.report.limits],
         measure_time=time.time_ns() - round((time.monotonic() - said.at) * 1e9),
         name=storage.name,
@@ -209,9 +202,9 @@ def _view(state: State, storage: Storage, found: list[Taker]) -> StorageView:
         node_id=storage.node_id,
         node_name=node_name(state, storage.node_id),
         plugin_id=storage.plugin_id,
-        snapshots=taken(SNAPSHOTS),
+        snapshots=SpaceTakenView(*taken[SNAPSHOTS]),
         stale=_why_stale(state, storage),
-        volumes=taken(VOLUMES),
+        volumes=SpaceTakenView(*taken[VOLUMES]),
     )
 
 
@@ -223,11 +216,21 @@ def _list(call: http.Call, state: State) -> list[StorageView]:
     def is_visible(namespace: str) -> bool:
         return asked in ("*", namespace) and acl.allows_one(http.READ_VOLUME, namespace)
 
-    for storage in storages(call.service.registry.storage, state, time.monotonic()):
-        found = takers(state, storage, is_visible)
-        if storage.name and (found or sees_all):
-            views.append(_view(state, storage, found))
+    found = storages(call.service.registry.storage, state, time.monotonic())
+    for storage, taken in zip(found, ledgers.taken(state, found, cache(is_visible)), strict=True):
+        if storage.name and (sees_all or any(some.number for some in taken.values())):
+            views.append(_view(state, storage, taken))
     return sorted(views, key=lambda view: (view.plugin_id, view.node_name, view.name))
+
+
+class _ListStorages(http.AtOnce):
+    def __init__(self, call: http.Call) -> None:
+        self._call = call
+
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
+        registry = self._call.service.registry
+        await catch_up(registry)
+        return http.Reply(json=http.Json(encode(_list(self._call, registry.state))))
 
 
 LIST = http.Read(
@@ -237,7 +240,7 @@ LIST = http.Read(
     summary="Each export, folder and volume group once: how full it is, and what volumes, snapshots and the bin take",
     answer=list[StorageView],
     parameters=(http.NAMESPACE, *http.READS),
-    ask=lambda call: immediate(partial(_list, call)),
+    ask=_ListStorages,
     blocking=False,
 )
 
@@ -249,25 +252,19 @@ def families(board: StorageBoard, state: State, *, named: bool) -> Iterator[Metr
     """Yield the metrics of storage. If storages may be `named`, each storage with current figures gets its own
     series."""
     found = storages(board, state, time.monotonic())
-    counts = Counter(problem.kind for problem in of_storages(state, found, lambda namespace: False))
     full = sum(map(_is_nearly_full, found))
     yield gauge("storage_nearly_full", "Storages with 80% of their space, inodes or metadata used", full)
-    yield gauge(
-        "storage_faults",
-        "Faults of storages, and volumes whose disks are gone",
-        counts[STORAGE_FAULT] + counts[DISK_GONE],
-    )
+    yield gauge("storage_faults", "Faults of storages, and volumes whose disks are gone", count_faults(state, found))
     shares, free, taken = dict[tuple[str, ...], float](), dict[tuple[str, ...], float](), Counter[tuple[str, ...]]()
-    for storage in found if named else ():
+    for storage, uses in zip(found, ledgers.taken(state, found, lambda namespace: True), strict=True) if named else ():
         if storage.fullest is None:
             continue
         labels = storage.plugin_id, storage.name, node_name(state, storage.node_id)
         shares |= {(*labels, limit.kind): limit.fullness for limit in storage.measured.report.limits}
         if storage.space is not None:
             free[labels] = storage.space.available
-        taken.update({(*labels, use): 0 for use in USES})
-        for taker in takers(state, storage, lambda namespace: True):
-            taken[*labels, taker.use] += taker.bytes or 0
+        for use, some in uses.items():
+            taken[*labels, use] += some.bytes
     names = "plugin", "storage", "node"
     yield gauges("storage_used_ratio", "The used share of each limit of a storage", (*names, "limit"), shares.items())
     yield gauges("storage_available_bytes", "Bytes that are free in a storage", names, free.items())

@@ -32,7 +32,7 @@ from volstore.core.problem import KINDS, Problem
 from volstore.core.refused.reading import of_refused_uses
 from volstore.core.replicas import check_problems, room, sick_hosts, tunnel_problems
 from volstore.core.replicas import problems as copies
-from volstore.core.schedules.consistency import of_inconsistent_schedules
+from volstore.core.schedules.consistency import doubtful_schedules, of_inconsistent_schedules
 from volstore.core.schedules.running import of_schedules
 from volstore.core.standbys import automatic
 from volstore.core.standbys import problems as services
@@ -80,6 +80,9 @@ class Seen:
 class Check(NamedTuple):
     """`of_cluster` finds all problems of some kinds. A volume's problems are those among them that carry its ID.
 
+    `of_cluster` must not read all volumes, nor all rows of a table that has a row for each volume. It reads the groups
+    of a `Sorting` instead (core/volumes/census.py).
+
     Give `of_volume` too if that would be slow, or would miss entries that stand for several volumes. Its texts must
     name no volume of another namespace, because the reader may not be allowed to see that.
     """
@@ -87,7 +90,7 @@ class Check(NamedTuple):
     of_cluster: Callable[[Seen], Iterable[Problem]]
     of_volume: Callable[[Seen, Volume], Iterable[Problem]] | None = None
     only_notices: bool = False
-    """Notifications skip such a check. That matters if the check reads every volume."""
+    """Notifications skip such a check."""
 
 
 def _of_no_volume(seen: Seen, volume: Volume) -> Iterable[Problem]:
@@ -140,11 +143,11 @@ CHECKS = [
     ),
     Check(lambda seen: operations.of_all(seen.state), lambda seen, volume: operations.of_one(seen.state, volume)),
     Check(
-        lambda seen: of_schedules(seen.state, seen.state.schedules),
+        lambda seen: of_schedules(seen.state, doubtful_schedules(seen.state)),
         lambda seen, volume: of_schedules(seen.state, [seen.state.schedules.of(*_key(volume))]),
     ),
     Check(
-        lambda seen: of_inconsistent_schedules(seen.state, seen.state.schedules),
+        lambda seen: of_inconsistent_schedules(seen.state, doubtful_schedules(seen.state)),
         lambda seen, volume: of_inconsistent_schedules(seen.state, [seen.state.schedules.of(*_key(volume))]),
     ),
     Check(

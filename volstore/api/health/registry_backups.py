@@ -11,6 +11,7 @@ from volstore.core.lifecycle.disks import lives
 from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue
+from volstore.core.volumes.census import Sorting
 from volstore.core.volumes.rows import Volume
 
 NO_REGISTRY_BACKUP = declare(
@@ -35,19 +36,28 @@ def without_backup(state: State, servers: Sequence[ServerStatus]) -> Iterator[Pr
     """A volume that has backups of its own comes back with its settings, and so needs no registry backup."""
     if not servers or any(server.schedule or server.last_backup for server in servers):
         return
-    if volume := next((volume for volume in state.oldest_volumes() if not _is_saved(state, volume)), None):
-        name = label((volume.namespace, volume.id))
-        text = f"the registry has no backup, and volume {name} has none of its own"
+    if state.volume_backups.is_used:
+        key = next(iter(_UNSAVED.groups(state).get(True, ())), None)
+    else:
+        key = state.oldest_volume()
+    if key is not None:
+        text = f"the registry has no backup, and volume {label(key)} has none of its own"
         yield Problem(NO_REGISTRY_BACKUP, text)
 
 
 def _is_saved(state: State, volume: Volume) -> bool:
-    """Whether the volume has backups, or is scheduled to get them. A restore's temporary volume needs none."""
-    tables, main = state.volume_backups, lives.main_name(state, volume)
-    plan = tables.plan_of(main.namespace, main.id)
+    """Whether the volume has backups, or is scheduled to get them. A restore's temporary volume needs none, and
+    a second name has those of its disk's main volume."""
+    tables = state.volume_backups
+    plan = tables.plan_of(volume.namespace, volume.id)
     if (plan is not None and plan.every and not plan.error) or (volume.namespace, volume.id) in tables.scratch.rows:
         return True
-    return any(row.staying for row in catalogue.repositories_of(state, main))
+    return lives.is_second_name(state, volume) or any(row.staying for row in catalogue.repositories_of(state, volume))
+
+
+_UNSAVED = Sorting(
+    lambda state, volume: not _is_saved(state, volume) or None, lambda state: state.volume_backups.is_used
+)
 
 
 def withheld(state: State, servers: Sequence[ServerStatus]) -> Iterator[Problem]:

@@ -14,7 +14,7 @@ from volstore.api.health.views import ProblemView, problem_view
 from volstore.api.operator.causes import CauseView, causes_of
 from volstore.api.operator.cluster_admin import ServerStatus
 from volstore.api.operator.health import SERVER, judge
-from volstore.core.problem import Problem
+from volstore.core.problem import REST, Problem
 from volstore.core.state import State
 from volstore.http import toolkit as http
 
@@ -81,9 +81,10 @@ def limited(state: State, found: Iterable[Problem]) -> list[Problem]:
     for kind, rest in omitted.items():
         more = "there are more notices" if rest[0].is_notice else "more nodes have problems"
         where = "see volstore node status, and volstore volume status ID"
-        text = f"{more}: {len(rest)} of the kind {kind} aren't listed; {where}"
+        entries = sum(problem.number if problem.subject == REST else 1 for problem in rest)
+        text = f"{more}: {entries} of the kind {kind} aren't listed; {where}"
         number = sum(problem.number for problem in rest)
-        shown.append(Problem(kind, text, dead_node_behind_all(state, rest), subject="*", number=number))
+        shown.append(Problem(kind, text, dead_node_behind_all(state, rest), subject=REST, number=number))
     return shown
 
 

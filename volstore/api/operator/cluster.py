@@ -3,9 +3,10 @@ Most exist because Nomad's clients and monitoring tools ask for them."""
 
 from __future__ import annotations
 
+import asyncio
 import os
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -14,6 +15,7 @@ from prometheus_client.core import Metric
 
 from volstore.api.common.schemas import NODE_ID, SERVER_ID, TYPE
 from volstore.api.common.views import View, encode
+from volstore.api.health.catching_up import catch_up
 from volstore.core.acl.callers import Rights
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError, NoLeader
@@ -360,16 +362,31 @@ def _is_scraper(accept: str) -> bool:
     return "application/json" not in kinds and not kinds.isdisjoint(("text/plain", "application/openmetrics-text"))
 
 
+async def _in_slices(families: Iterable[Metric]) -> AsyncIterator[Metric]:
+    """Let other tasks run between the metrics, of which those of usage have thousands of series. A scrape is never
+    refused for its length, so this doesn't use `next_slice`."""
+    until = time.perf_counter() + http.SLICE
+    for family in families:
+        yield family
+        if time.perf_counter() > until:
+            await asyncio.sleep(0)
+            until = time.perf_counter() + http.SLICE
+
+
 def metrics_route(families: Callable[[], Iterable[Metric]]) -> http.Route:
-    def reply(call: http.Call) -> http.Reply:
+    async def reply(call: http.Call) -> http.Reply:
         kind = call.query.text("format")
+        await call.wait_for_slice()
+        await catch_up(call.service.registry)
         if kind == "prometheus" or (not kind and _is_scraper(call.origin.headers.get("Accept", ""))):
-            return http.Reply(content=as_text(families()), headers={"Content-Type": CONTENT_TYPE_LATEST})
+            text = b"".join([as_text([family]) async for family in _in_slices(families())])
+            return http.Reply(content=text, headers={"Content-Type": CONTENT_TYPE_LATEST})
         if kind:
             raise ApiError(400, f'Invalid format: "{http.printable(kind, 32)}"; expected prometheus, or none for JSON')
-        return http.Reply(json=http.Json(encode(as_json(families(), time.time()))))
+        found = [family async for family in _in_slices(families())]
+        return http.Reply(json=http.Json(encode(as_json(found, time.time()))))
 
-    endpoint = http.Local(
+    endpoint = http.Admin(
         route="GET /v1/metrics",
         name="metrics",
         need=_may_read,
@@ -378,7 +395,6 @@ def metrics_route(families: Callable[[], Iterable[Metric]]) -> http.Route:
         answer=dict[str, Any],
         parameters=(http.Parameter("format", "prometheus, or absent for JSON."),),
         reply=reply,
-        is_costly=True,
     )
     return http.route_of(endpoint)
 

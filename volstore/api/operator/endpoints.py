@@ -12,6 +12,7 @@ import msgspec
 from volstore.api.backups import backup_endpoints
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import ZERO_TIME, View, encode
+from volstore.api.health.catching_up import catch_up
 from volstore.api.health.checks import Seen
 from volstore.api.health.flapping import Flapping
 from volstore.api.health.report import ClusterHealthView, health_view
@@ -376,6 +377,7 @@ class _On:
         asked = self._admin.status()
         reports = await asyncio.gather(*(self._ask(call, asked, peer.server) for peer in asked.peers))
         registry = call.service.registry
+        await catch_up(registry)
         may_read = partial(call.caller.rights(registry.state).acl.allows_one, http.READ_VOLUME)
         members = registry.cluster().servers
         seen = Seen(registry.state, registry.usage, registry.storage, self._flapping, asked, reports, may_read, members)

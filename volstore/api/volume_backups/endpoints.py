@@ -67,9 +67,15 @@ def _list(call: http.Call) -> http.Query:
     async def reply(state: State) -> http.Reply:
         acl, table = call.caller.rights(state).acl, state.volume_backups.repositories
         entries: list[_Entry] = []
-        for number, row in enumerate(list(table) if namespace == http.EVERY else table.in_namespace(namespace), 1):
+        names = list(state.volume_backups.targets.rows) if namespace == http.EVERY else [namespace]
+        rows = (
+            [row for name in names for row in catalogue.shown_of(state, name, volume_id)] if volume_id else list(table)
+        )
+        for number, row in enumerate(rows, 1):
             if number % _AT_ONCE == 0:
                 await http.next_slice()
+            if namespace not in (http.EVERY, row.namespace):
+                continue
             if not acl.management and ownership.is_former_tenants(state, row):
                 continue
             if views.READS.inside(acl, row.namespace) and catalogue.is_shown(state, row):

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from volstore.api.acl.bodies import TtlSchema
 from volstore.api.common.resource import immediate, showing
 from volstore.api.common.views import View
+from volstore.api.health.catching_up import catch_up
 from volstore.api.lifecycle.operations import DETACH, Waiting
 from volstore.api.lifecycle.volumes import answer
 from volstore.api.volume_backups.endpoints import BackupBegunView
@@ -130,13 +131,18 @@ def _read(call: http.Call) -> http.Query:
         row = TARGETS.find(state, namespace)
         if not call.caller.rights(state).acl.management:
             return target_view(state, row)
-        damaged = {one.folder: one.damage for one in catalogue.shown_in(state, namespace) if one.damage}
+        doubtful = (one for one in state.volume_backups.repositories.doubtful() if one.namespace == namespace)
+        damaged = {one.folder: one.damage for one in doubtful if one.damage and catalogue.is_shown(state, one)}
         found = (*began_empty.of_services(state), *began_empty.notices(state, time.time_ns()))
         empty = [problem.text for problem in found if problem.namespace == namespace]
         others = list(row.other_namespaces)
         return replace(target_view(state, row), other_namespaces=others, damaged=damaged, began_empty=empty)
 
-    return TARGETS.watch_row(namespace, showing(view))
+    async def reply(state: State) -> http.Reply:
+        await catch_up(call.service.registry)
+        return await showing(view)(call.service.registry.state)
+
+    return TARGETS.watch_row(namespace, reply)
 
 
 class BackupPasswordView(View):

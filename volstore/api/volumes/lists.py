@@ -12,11 +12,10 @@ import contextlib
 import dataclasses
 import sys
 import weakref
-from bisect import bisect_right
 from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Iterator, Mapping
-from itertools import islice
-from operator import attrgetter
+from itertools import chain, islice
+from operator import attrgetter, gt, lt
 
 import msgspec
 from msgspec import Struct, msgpack
@@ -33,6 +32,7 @@ from volstore.core.nodes.rows import Plugin, shows_controller
 from volstore.core.state import State
 from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError
+from volstore.core.volumes import labels
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume, dates, shown_modes
 from volstore.http import toolkit as http
@@ -42,7 +42,10 @@ TAKEN = 2000
 
 PORTION_BYTES, ITEM_BYTES = 32 * 1024, 256
 """About PORTION_BYTES are rendered before the answer's size is checked again. A volume is estimated at ITEM_BYTES plus
-its topologies, because nothing else in a list's item can be long."""
+its topologies and labels, because nothing else in a list's item can be long."""
+
+_WIDER = 8
+"""Each try to fill a filtered page reads so many times as many rows as the last try, or as the page has."""
 
 LONG = 10_000
 """Lists with at least so many volumes are rendered one at a time."""
@@ -226,9 +229,7 @@ class VolumeLists:
     async def _rendered(self, state: State, page: Page) -> _Kept:
         if page.since:
             return await self._changes(state, page)
-        volumes, plugins, index = await rows_of_one_moment(state, page)
-        if page.filter:
-            volumes = await _filtered(page, volumes, plugins)
+        volumes, plugins, index = await (_rows_that_pass if page.filter else rows_of_one_moment)(state, page)
         next_token = ""
         if page.size and len(volumes) > page.size:
             first_of_next = volumes.pop()
@@ -292,10 +293,8 @@ Plugins = dict[str, Plugin | None]
 
 async def rows_of_one_moment(state: State, page: Page) -> tuple[list[Volume], Plugins, int]:
     """Return the page's volumes, their plugins, and the index of the moment that they are from. If more volumes follow
-    the page, one of them is included. For a filtered page these are all the volumes that must be tested."""
-    if page.reverse:
-        return await _backwards(state, page)
-    wanted = page.size + 1 if page.size and not page.filter else sys.maxsize
+    the page, one of them is included. The page's `filter` is ignored."""
+    wanted = page.size + 1 if page.size else sys.maxsize
     if (indexed := state.indexed_part(page.query)) is not page.query:
         volumes, rows, index = await rows_of_one_moment(state, replace(page, query=indexed, size=0))
         return await picked_volumes(volumes, page.query.matches, wanted), rows, index
@@ -329,27 +328,17 @@ def _as_they_were(
 ) -> list[Volume]:
     """Put the rows that changed meanwhile back to their `earlier` state. `volumes` are the page's present rows after
     the key `after` and up to `last`, where None means the end."""
-    changed = {key: row for key, row in earlier.items() if after < key and (last is None or key <= last)}
+    follows = lt if page.reverse else gt
+    changed = {key: row for key, row in earlier.items() if follows(key, after) and not (last and follows(key, last))}
     if not changed:
         return volumes
     same = [volume for volume in volumes if _key(volume) not in changed]
-    return sorted(same + [row for row in changed.values() if row is not None and _fits(page, row)], key=_key)
+    rows = same + [row for row in changed.values() if row is not None and _fits(page, row)]
+    return sorted(rows, key=_key, reverse=page.reverse)
 
 
 def _fits(page: Page, volume: Volume) -> bool:
     return page.query.matches(volume) and (page.visible is None or volume.namespace in page.visible)
-
-
-async def _backwards(state: State, page: Page) -> tuple[list[Volume], Plugins, int]:
-    """Read the page's rows in reverse order."""
-    forwards = replace(page, start=None, size=0, reverse=False)
-    volumes, plugins, index = await rows_of_one_moment(state, forwards)
-    if page.start is not None:
-        del volumes[bisect_right(volumes, page.start, key=_key) :]
-    volumes.reverse()
-    if page.size and not page.filter:
-        del volumes[page.size + 1 :]
-    return volumes, plugins, index
 
 
 def _taken(state: State, page: Page, after: Key | None, most: int) -> list[Volume]:
@@ -360,6 +349,21 @@ def _taken(state: State, page: Page, after: Key | None, most: int) -> list[Volum
     first = state.volume(*page.start)
     begin = [first] if first is not None and _fits(page, first) else []
     return [*begin, *islice(_volumes(state, page, page.start), max(most - len(begin), 0))]
+
+
+async def _rows_that_pass(state: State, page: Page) -> tuple[list[Volume], Plugins, int]:
+    """As `rows_of_one_moment`, but return only the volumes that pass the filter.
+
+    The page is looked for among the next few rows, and then among more and more of them. Each try begins anew, so that
+    all rows are of one moment. Without an index for the query, any try reads all volumes, so there is only one.
+    """
+    most = _WIDER * page.size if state.indexed_part(page.query) is page.query else 0
+    while True:
+        rows, plugins, index = await rows_of_one_moment(state, replace(page, size=most))
+        passed = await _filtered(page, rows, plugins)
+        if not most or len(rows) <= most or len(passed) > page.size:
+            return passed, plugins, index
+        most *= _WIDER
 
 
 async def _filtered(page: Page, volumes: list[Volume], plugins: Plugins) -> list[Volume]:
@@ -382,7 +386,7 @@ def _portions(plugins: Plugins, volumes: list[Volume]) -> Iterator[list[views.Vo
         if volume.topologies is not weighed:
             weighed, each = volume.topologies, ITEM_BYTES + len(msgpack.encode(volume.topologies))
         items.append(views.volume_item(volume, plugins[volume.plugin_id]))
-        total += each
+        total += each + (labels.size(volume.meta) if volume.meta else 0)
         if total >= PORTION_BYTES:
             yield items
             items, total = [], 0
@@ -392,11 +396,10 @@ def _portions(plugins: Plugins, volumes: list[Volume]) -> Iterator[list[views.Vo
 
 def _volumes(state: State, page: Page, after: Key | None) -> Iterator[Volume]:
     if page.visible is None:
-        yield from state.volumes(page.query, after)
+        yield from state.volumes(page.query, after, reverse=page.reverse)
         return
-    for namespace in page.visible:
-        if after is None or namespace >= after[0]:
-            yield from state.volumes(dataclasses.replace(page.query, namespace=namespace), after)
+    for namespace in reversed(page.visible) if page.reverse else page.visible:
+        yield from state.volumes(dataclasses.replace(page.query, namespace=namespace), after, reverse=page.reverse)
 
 
 # The part below finds the changes of a list since an index, for clients that keep a copy of a long list. Such a client
@@ -440,8 +443,8 @@ async def moved(state: State, query: VolumeQuery, visible: tuple[str, ...] | Non
     """Find the changes after the index `since`. `visible` has the namespaces that the list may show, or is None for
     all. The tables are read before the first await, so the result is of a single moment."""
     check_known(state, since)
-    volumes = list(state.newest_volumes())
     plugins, touched = state.plugin_rows(), state.plugins_touched_since(since)
+    volumes = _maybe_changed(state, query, since, touched)
     gone = {(left.namespace, left.id) for left in state.tombstones.since(since) if left.kind == tombstones.VOLUME}
 
     def listed(volume: Volume) -> bool:
@@ -465,6 +468,17 @@ async def moved(state: State, query: VolumeQuery, visible: tuple[str, ...] | Non
         ]
     found = await in_order(await picked_volumes(found, listed), lambda volume: (volume.namespace, volume.id))
     return Moved(found, defaultdict(lambda: None, plugins), removed)
+
+
+def _maybe_changed(state: State, query: VolumeQuery, since: int, plugin_ids: set[str]) -> list[Volume]:
+    """List the volumes that have changed after the index `since`, and the query's volumes of these plugins. If those
+    are many, or if the table doesn't remember all changes, list all volumes, which is quicker."""
+    keys = state.volumes_changed_since(since)
+    lists = (state.volumes(VolumeQuery(query.namespace, query.prefix, id)) for id in plugin_ids)
+    of_plugins = list(islice(chain.from_iterable(lists), TAKEN))
+    if keys is None or len(of_plugins) == TAKEN:
+        return list(state.newest_volumes())
+    return [volume for key in keys.union(map(_key, of_plugins)) if (volume := state.volume(*key)) is not None]
 
 
 async def picked_volumes(

@@ -6,15 +6,17 @@ from __future__ import annotations
 import time
 
 from volstore.api.common.views import View, encode
+from volstore.api.health.catching_up import catch_up
 from volstore.api.history import INCIDENT_DAYS
 from volstore.api.services import service_keys, service_view
-from volstore.api.volumes.catalog import TimeSlice, VolumeCatalog
+from volstore.api.volumes import backed_up
+from volstore.api.volumes.catalog import TimeSlice
 from volstore.core.history.incidents import came_by_failover
 from volstore.core.problem import label
-from volstore.core.safety import has_recent_backup, has_two_copies
+from volstore.core.safety import has_two_copies
 from volstore.core.standbys.queue import holder_of
 from volstore.core.state import State
-from volstore.core.volumes.rows import Volume
+from volstore.core.volumes.census import rows
 from volstore.core.wording import host_name
 from volstore.http import toolkit as http
 from volstore.protocol.service_states import MAINTENANCE, RUNNING
@@ -29,14 +31,24 @@ class FailedOverView(View):
     text: str
 
 
+class OldestBackupView(View):
+    """The volume whose last reliable backup is the oldest. `Time` is that backup's, in seconds since 1970. A volume
+    without a schedule is named only if no volume with a schedule has a backup."""
+
+    namespace: str
+    time: int
+    volume_id: str
+
+
 class SafetyView(View):
     """Whether the data is safe. Of the `Services`, so many are `Running`, and so many run and `CanFailOver`. Of the
     `Volumes`, so many are `Replicated`, have `TwoCopies` that are current, and were recently `BackedUp`. `FailedOver`
-    says where services are after a failover."""
+    says where services are after a failover. `OldestBackup` is null if no volume has a reliable backup."""
 
     backed_up: int
     can_fail_over: int
     failed_over: list[FailedOverView]
+    oldest_backup: OldestBackupView | None
     replicated: int
     running: int
     services: int
@@ -54,18 +66,18 @@ def _failed_over(host: str, condition: str, names: list[str]) -> FailedOverView:
 class CountSafety(http.AtOnce):
     def __init__(self, call: http.Call) -> None:
         self._caller, self._namespace = call.caller, call.query.namespace
-        self._catalog = call.service.caches.of(VolumeCatalog)
+        self._registry = call.service.registry
         self._servers = call.service.registry.cluster().servers
 
     async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         readable = http.visible_namespaces(state, self._caller.rights(state).acl, http.READ_VOLUME)
         wanted = readable if self._namespace == http.EVERY else (self._namespace,)
-        namespaces = None if wanted is None else frozenset(wanted)
-        counts, time_slice, now = SafetyView(0, 0, [], 0, 0, 0, 0, 0), TimeSlice(), time.time_ns()
+        namespaces = frozenset(state.namespace_rows.rows if wanted is None else wanted)
+        counts, time_slice, now = SafetyView(0, 0, [], None, 0, 0, 0, 0, 0), TimeSlice(), time.time_ns()
         since, moved = now - INCIDENT_DAYS * 86400 * 10**9, dict[tuple[str, str], list[str]]()
         unheard = set(state.attachments.unheard())
         for key in service_keys(state):
-            if namespaces is None or key[0] in namespaces:
+            if key[0] in namespaces:
                 service = service_view(state, self._servers, key)
                 counts.services += 1
                 counts.running += service.state == "running"
@@ -76,23 +88,29 @@ class CountSafety(http.AtOnce):
                     moved.setdefault((host_name(state, holder.node_id), service.state), []).append(label(key))
                 await time_slice.share()
         counts.failed_over = [_failed_over(*place, names) for place, names in sorted(moved.items())]
-        volumes = await self._volumes(state, namespaces, time_slice)
-        counts.volumes = len(volumes)
-        for volume in volumes if state.replicas.rows or state.volume_backups.targets.rows else ():
-            counts.replicated += state.replicas.of(volume) is not None
-            counts.two_copies += has_two_copies(state, volume)
-            counts.backed_up += has_recent_backup(state, volume, now)
-            await time_slice.share()
+        await catch_up(self._registry)
+        await _count_volumes(self._registry.state, namespaces, counts, time_slice)
         return http.Reply(json=http.Json(encode(counts)))
 
-    async def _volumes(self, state: State, namespaces: frozenset[str] | None, time_slice: TimeSlice) -> list[Volume]:
-        """Copy the rows, so that searches needn't wait for the catalog while the volumes are judged."""
-        volumes: list[Volume] = []
-        async with self._catalog.blocks(state, time_slice) as blocks:
-            for block in blocks:
-                volumes += (row for row in block.rows if namespaces is None or row.namespace in namespaces)
-                await time_slice.share()
-        return volumes
+
+async def _count_volumes(state: State, namespaces: frozenset[str], counts: SafetyView, time_slice: TimeSlice) -> None:
+    now, ranks = time.time_ns(), []
+    counts.volumes = sum(map(state.volume_count_in, namespaces))
+    counts.backed_up, open_cases = backed_up.count_recent(state, namespaces, now)
+    for key in backed_up.maybe_oldest(state, namespaces):
+        ranks.append(backed_up.age_rank(state, key))
+        await time_slice.share()
+    if (oldest := min(filter(None, ranks), default=None)) is not None:
+        _, made, (namespace, id) = oldest
+        counts.oldest_backup = OldestBackupView(namespace=namespace, time=made, volume_id=id)
+    for key in open_cases:
+        counts.backed_up += backed_up.is_recent(state, key, now)
+        await time_slice.share()
+    for disk in list(state.replicas.rows):
+        for volume in rows(state, (key for key in state.keys_on_disk(*disk) if key[0] in namespaces)):
+            counts.replicated += 1
+            counts.two_copies += has_two_copies(state, volume)
+        await time_slice.share()
 
 
 READ = http.Read(

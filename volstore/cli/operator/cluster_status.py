@@ -44,7 +44,7 @@ def show_cluster(client: SyncClient, servers: dict[str, str]) -> None:
     show_storage(client)
     _show_services(_offered(client, "services", "/v1/volumes/services", namespace="*") or [])
     _show_copies(_offered(client, "copies", "/v1/volumes/copies", namespace="*") or [])
-    if lines := [*_safety(counts), *_oldest_backup(client), *_registry_backup(health)]:
+    if lines := [*_safety(counts), *_oldest_backup(counts), *_registry_backup(health)]:
         echo()
         fields(lines)
     _show_incidents(client)
@@ -191,16 +191,11 @@ def _safety(counts: Row) -> list[tuple[str, str]]:
     ]
 
 
-def _oldest_backup(client: SyncClient) -> list[tuple[str, str]]:
+def _oldest_backup(counts: Row) -> list[tuple[str, str]]:
     """Say how old the data would be after a restore, at worst."""
-    plans = _offered(client, "backups", "/v1/volumes/backups/schedules", namespace="*") or []
-    lasts = [(plan, plan["LastReliable"]) for plan in plans]
-    saved = [(plan, last["Time"]) for plan, last in lasts if last and last["State"] != "damaged"]
-    if not saved:
+    if not (oldest := counts.get("OldestBackup")):
         return []
-    # A single backup of a volume without a schedule would be the oldest for ever, and hide a schedule that is late.
-    oldest, made = min([one for one in saved if one[0]["Every"]] or saved, key=lambda one: one[1])
-    return [("Oldest backup", f"{ago(made * 10**9, time.time())} (the last one of {_label(oldest)})")]
+    return [("Oldest backup", f"{ago(oldest['Time'] * 10**9, time.time())} (the last one of {_label(oldest)})")]
 
 
 def _show_incidents(client: SyncClient) -> None:

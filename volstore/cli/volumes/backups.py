@@ -25,6 +25,7 @@ from volstore.protocol.backup_options import thinning_of_words
 from volstore.protocol.volume_facts import DEFAULT_PAUSE
 
 _BACKUPS = "/v1/volumes/backups"
+_SCHEDULES = f"{_BACKUPS}/schedules"
 _TARGET = f"{_BACKUPS}/target"
 _PASSWORD = "RESTIC_PASSWORD"
 _USUAL = {"Every": "24h", "Keep": "720h"}
@@ -468,6 +469,18 @@ def _table(rows: Sequence[Row], registered: set[str], *, with_namespace: bool) -
     table(["Namespace", "Name", "Made", "Size", "Files", "State", "Folder", "ID", "Note"][first:], cells)
 
 
+def _schedules(client: SyncClient, volume_id: str, backups: Sequence[Row]) -> list[Row]:
+    """Read the schedules of this volume, and of those that now have the ID under which one of its backups was made."""
+    found = []
+    for id in sorted({volume_id, *(row["SourceVolumeID"] for row in backups if not row["VolumeID"])}):
+        try:
+            found.append(client.get(_path(id)))
+        except HttpError as error:
+            if error.status != 404:
+                raise
+    return [row for row in found if row["HasTarget"]]
+
+
 @backup.command("list", examples=["volstore volume backup list", "volstore volume backup list db1"])
 @_SOME_VOLUME
 @list_options
@@ -481,7 +494,7 @@ def list_backups(client: SyncClient, paging: Paging, volume_id: str | None, form
             return
         is_everywhere = client.connection.namespace == "*"
         target = {"IsRead": True} if is_everywhere else _target_if_any(client)
-        schedules = client.get(f"{_BACKUPS}/schedules")
+        schedules = _schedules(client, volume_id, rows) if volume_id and not is_everywhere else client.get(_SCHEDULES)
     if rows:
         _table(rows, {row["VolumeID"] for row in schedules}, with_namespace=is_everywhere)
     elif target is None:

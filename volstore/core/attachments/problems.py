@@ -25,12 +25,11 @@ from volstore.core.lifecycle.problems import OPERATION_FAILS
 from volstore.core.nodes.plugins import needs_no_nodes
 from volstore.core.nodes.rows import Node, Plugin, reported
 from volstore.core.problem import IN_TEXT, NOTICE, OF_HOST, PROBLEM, Problem, declare, label
-from volstore.core.replicas.cures import fence_frees, has_lost_both_hosts
+from volstore.core.replicas.cures import fence_frees
 from volstore.core.standbys.problems import is_being_stopped
 from volstore.core.standbys.rows import WAITING
 from volstore.core.standbys.states import desired_state
 from volstore.core.state import State
-from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import absence, for_people, node_name, obstacle_of
 from volstore.protocol import phrases
@@ -168,13 +167,13 @@ def of_volumes_nodes(state: State, volume: Volume) -> Iterator[Problem]:
 def of_plugins(state: State) -> Iterator[Problem]:
     for _, plugin in sorted(state.plugin_rows().items()):
         yield from _of_plugin(state, plugin)
-    yield from _unreachable(state, state.volumes(VolumeQuery()))
+    yield from _unreachable(unreachable.of_all(state))
 
 
 def of_volumes_plugin(state: State, volume: Volume) -> Iterator[Problem]:
     if (plugin := state.plugin_row(volume.plugin_id)) is not None:
         yield from _of_plugin(state, plugin)
-    yield from _unreachable(state, [volume])
+    yield from _unreachable(unreachable.of_one(state, volume))
 
 
 def of_mounts(state: State, now: int) -> Iterator[Problem]:
@@ -247,22 +246,20 @@ def _held_by(state: State, node_id: str) -> list[Key]:
     return sorted({key for key in claimed | attached if fence_frees(state, key, node_id)} | own)
 
 
-def _some_volumes(keys: Sequence[Key]) -> str:
-    names = ", ".join(map(label, keys[:_NAMED])) + (", …" if len(keys) > _NAMED else "")
-    return f"volume {names}" if len(keys) == 1 else f"{len(keys)} volumes ({names})"
+def _some_volumes(first: Sequence[Key], number: int) -> str:
+    names = ", ".join(map(label, first[:_NAMED])) + (", …" if number > _NAMED else "")
+    return f"volume {names}" if number == 1 else f"{number} volumes ({names})"
 
 
-def _unreachable(state: State, volumes: Iterable[Volume]) -> Iterator[Problem]:
-    # The problem of such a volume's copies says how to restore it, and this one would advise giving it up.
-    volumes = (volume for volume in volumes if not has_lost_both_hosts(state, volume))
-    for plugin_id, keys, why, node_id in unreachable.among(state, volumes):
-        about = keys[0] if len(keys) == 1 else ("", "")
-        text = f"no node can mount {_some_volumes(keys)}: {why}"
-        yield Problem(VOLUME_UNREACHABLE, text, node_id, plugin_id, *about, f"{plugin_id}/{node_id}", len(keys))
+def _unreachable(found: Iterable[unreachable.UnreachableVolumes]) -> Iterator[Problem]:
+    for plugin_id, first, number, why, node_id in found:
+        about = first[0] if number == 1 else ("", "")
+        text = f"no node can mount {_some_volumes(first, number)}: {why}"
+        yield Problem(VOLUME_UNREACHABLE, text, node_id, plugin_id, *about, f"{plugin_id}/{node_id}", number)
 
 
 def _node_down(state: State, id: str, held: Sequence[Key]) -> Problem:
-    text = f"node {node_name(state, id)} {absence(state, id)} and keeps {_some_volumes(held)}"
+    text = f"node {node_name(state, id)} {absence(state, id)} and keeps {_some_volumes(held, len(held))}"
     if state.attachments.host(id) is not None:
         return Problem(NODE_DOWN, text, id)
     # A scheduler's node has no node agent, so it can be neither fenced nor replaced.

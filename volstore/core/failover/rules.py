@@ -39,6 +39,8 @@ def is_automatic(state: State, volume: Volume) -> bool:
 def automatic_on(state: State, node_id: str) -> list[Volume]:
     """Return the automatic volumes that other nodes can't have until this node acts or is fenced. They are sorted by
     namespace and ID."""
+    if not state.failover.volumes and not any(row.failover == AUTOMATIC for row in state.classes):
+        return []  # Health asks this for each node, and would otherwise read every mounted volume.
     keys = {key for row in state.attachments.on_node(node_id) if _holds_up(state, row) for key in row.volumes}
     volumes = (state.volume(*key) for key in sorted(keys))
     return [volume for volume in volumes if volume is not None and is_automatic(state, volume)]

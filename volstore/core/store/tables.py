@@ -98,6 +98,9 @@ class Table[K: Hashable, V: msgspec.Struct]:
 
     A large row may be encoded `later`: when frames or sum are needed, or when AT_MOST_LATER rows wait. Until then its
     frame and its part in the sum are those of the previous row.
+
+    Each of the `watchers` is called with the old and the new row of each change, either of which may be None. A watcher
+    must neither read nor change the state, whose indexes may not be current yet.
     """
 
     __slots__ = (
@@ -112,6 +115,7 @@ class Table[K: Hashable, V: msgspec.Struct]:
         "name",
         "row_type",
         "rows",
+        "watchers",
     )
 
     def __init__(
@@ -132,6 +136,7 @@ class Table[K: Hashable, V: msgspec.Struct]:
         self.rows: dict[K, V] = {}
         self.get = self.rows.get
         self._frames: dict[K, bytes] = {}
+        self.watchers: list[Callable[[V | None, V | None], None]] = []
         self._sum = 0
         self._later: dict[K, None] = {}
         self._key = key
@@ -178,6 +183,8 @@ class Table[K: Hashable, V: msgspec.Struct]:
             old = self.rows[key]
             self.rows[key] = row
             self._later[key] = None
+            for watcher in self.watchers:
+                watcher(old, row)
             if len(self._later) > AT_MOST_LATER:
                 self._settle(next(iter(self._later)))
             return old
@@ -193,6 +200,9 @@ class Table[K: Hashable, V: msgspec.Struct]:
         if self._sizes is not None:
             for row, frame in zip(rows, frames, strict=True):
                 self._sizes.add(row, len(frame))
+        for watcher in self.watchers:
+            for row in rows:
+                watcher(None, row)
 
     def _settle(self, key: K) -> None:
         self.put(self.rows[key], key)
@@ -204,6 +214,8 @@ class Table[K: Hashable, V: msgspec.Struct]:
         if self._sizes is not None:
             self._sizes.add(row, -len(self._frames[key]))
         self._sum = (self._sum - self._weight(self._frames.pop(key))) & _MASK
+        for watcher in self.watchers:
+            watcher(row, None)
         return row
 
     def load(self, encoded: bytes) -> V:
@@ -234,6 +246,8 @@ class Table[K: Hashable, V: msgspec.Struct]:
         self.rows[key] = row
         self._frames[key] = frame
         self._sum = (self._sum + change) & _MASK
+        for watcher in self.watchers:
+            watcher(old, row)
         return old
 
     def _weight(self, frame: bytes) -> int:
@@ -284,6 +298,11 @@ class Ordered[T: _Comparable]:
     def starting(self, first: T, *, after: bool = False) -> Iterator[T]:
         """The keys from `first` on, without `first` itself when `after`."""
         found: Iterator[T] = self._keys.irange(first, None, (not after, True))
+        return found
+
+    def backwards(self, first: T, end: T | None) -> Iterator[T]:
+        """The keys from `first` on and below `end`, in descending order. None means no upper limit."""
+        found: Iterator[T] = self._keys.irange(first, end, (True, False), reverse=True)
         return found
 
 

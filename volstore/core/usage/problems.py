@@ -18,10 +18,9 @@ from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare
 from volstore.core.schedules.rows import OFF
 from volstore.core.schedules.running import NEWEST_KEPT
 from volstore.core.state import State
-from volstore.core.usage import storages
+from volstore.core.usage import ledgers, storages
 from volstore.core.usage.storage_board import FULL, GROUP_METADATA, INODES, NEARLY_FULL, POOL_METADATA, SPACE, Limit
 from volstore.core.volume_backups import catalogue
-from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Volume
 from volstore.core.wording import node_name
 
@@ -47,15 +46,22 @@ def of_storages(state: State, found: Sequence[storages.Storage], may_read: Calla
     for storage in found:
         yield from _faults(state, storage)
         yield from _fullness(state, storage, may_read)
-    if any(storage.contents is not None for storage in found):
-        for volume, storage in storages.without_disks(
-            state, storages.Homes(state, found), state.volumes(VolumeQuery())
-        ):
-            if may_read(volume.namespace):
-                yield _disk_gone(state, volume, storage)
-            else:
-                text = f"{_title(state, storage)} has lost the data of a volume that your token may not read"
-                yield Problem(DISK_GONE, text, storage.node_id, storage.plugin_id)
+    for volume, storage in _without_disks(state, found):
+        if may_read(volume.namespace):
+            yield _disk_gone(state, volume, storage)
+        else:
+            text = f"{_title(state, storage)} has lost the data of a volume that your token may not read"
+            yield Problem(DISK_GONE, text, storage.node_id, storage.plugin_id)
+
+
+def count_faults(state: State, found: Sequence[storages.Storage]) -> int:
+    """Count the faults of storages, and the volumes whose disks are gone."""
+    faults = [problem for storage in found for problem in _faults(state, storage) if problem.kind == STORAGE_FAULT]
+    return len(faults) + len(_without_disks(state, found))
+
+
+def _without_disks(state: State, found: Sequence[storages.Storage]) -> list[tuple[Volume, storages.Storage]]:
+    return list(storages.without_disks(state, storages.Homes(state, found), ledgers.unlisted(state, found)))
 
 
 def of_volumes_storage(state: State, found: Sequence[storages.Storage], volume: Volume) -> Iterator[Problem]:

@@ -16,13 +16,15 @@ from volstore.core.lifecycle.rows import VolumeSnapshot
 from volstore.core.nodes.rows import Fingerprint
 from volstore.core.rules import lowered
 from volstore.core.state import State
-from volstore.core.usage.storage_board import CURRENT_SECONDS, SPACE, Contents, Limit, Report, StorageBoard
+from volstore.core.usage.storage_board import CURRENT_SECONDS, SPACE, Contents, Items, Limit, Report, StorageBoard
 from volstore.core.volumes.rows import Topology, Volume
 
 VOLUMES, SNAPSHOTS, BIN, KEPT = USES = "volumes", "snapshots", "bin", "kept"
 
 _Place = frozenset[tuple[str, str]]
 """The segments of a topology."""
+StorageKey = tuple[str, str, str]
+"""The ID of the plugin, and either the ID of a shared storage or that of the only node."""
 
 
 class Said(NamedTuple):
@@ -39,6 +41,10 @@ class Storage(NamedTuple):
 
     plugin_id: str
     said: list[Said]
+
+    @property
+    def key(self) -> StorageKey:
+        return self.plugin_id, self.said[0].report.shared_id, self.node_id
 
     @property
     def measured(self) -> Said:
@@ -66,8 +72,9 @@ class Storage(NamedTuple):
 
     @property
     def contents(self) -> Contents | None:
-        """The newest list of disks and snapshots, which may be outdated."""
-        return next((said.report.contents for said in self.said if said.report.contents is not None), None)
+        """The newest list of disks and snapshots. It is outdated only if no current report has a list."""
+        current_first = sorted(self.said, key=lambda said: not said.is_current)
+        return next((said.report.contents for said in current_first if said.report.contents is not None), None)
 
 
 def _instance(state: State, plugin_id: str, node_id: str) -> Fingerprint | None:
@@ -86,7 +93,7 @@ def _is_current(state: State, node_id: str, age: float) -> bool:
 
 def storages(board: StorageBoard, state: State, now: float) -> list[Storage]:
     """Each storage once. The reports of nodes that were removed, or that have given up the plugin, are left out."""
-    found: dict[tuple[str, str, str], list[Said]] = {}
+    found: dict[StorageKey, list[Said]] = {}
     for (plugin_id, node_id), (report, at, _) in sorted(board.all(now), key=lambda entry: -entry[1].at):
         said = Said(node_id, report, at, _is_current(state, node_id, now - at))
         # A node doesn't register a plugin that has never reached its storage, and only its report tells why.
@@ -125,22 +132,24 @@ class Taker(NamedTuple):
 
 def takers(state: State, storage: Storage, is_visible: Callable[[str], bool]) -> list[Taker]:
     """The storage's disks and snapshots in the namespaces that are visible."""
-    contents, plugin_id, found = storage.contents, storage.plugin_id, []
-    if contents is None:
+    if (contents := storage.contents) is None:
         return []
-    for id, (size, inodes) in contents.disks.items():
-        if (volume := lives.main_volume(state, plugin_id, id) or state.first_on_disk(plugin_id, id)) is not None:
-            found.append(Taker(VOLUMES, volume, size, inodes))
-        elif kept := state.kept.on_disk(plugin_id, id):
-            found.append(Taker(BIN if kept[-1].in_bin else KEPT, kept[-1].volume, size, inodes))
-    for id, (size, inodes) in contents.snapshots.items():
-        if (snapshot := state.lifecycle.snapshot(plugin_id, id)) is not None:
-            found.append(Taker(SNAPSHOTS, snapshot, size, inodes))
-    return [taker for taker in found if is_visible(taker.row.namespace)]
+    found = [taker_of_disk(state, storage.plugin_id, id, contents.disks) for id in contents.disks]
+    found += [taker_of_snapshot(state, storage.plugin_id, id, contents.snapshots) for id in contents.snapshots]
+    return [taker for taker in found if taker is not None and is_visible(taker.row.namespace)]
 
 
-def bytes_of(some: Iterable[Taker]) -> int:
-    return sum(taker.bytes or 0 for taker in some)
+def taker_of_disk(state: State, plugin_id: str, id: str, disks: Items) -> Taker | None:
+    if (volume := lives.main_volume(state, plugin_id, id) or state.first_on_disk(plugin_id, id)) is not None:
+        return Taker(VOLUMES, volume, *disks[id])
+    if kept := state.kept.on_disk(plugin_id, id):
+        return Taker(BIN if kept[-1].in_bin else KEPT, kept[-1].volume, *disks[id])
+    return None
+
+
+def taker_of_snapshot(state: State, plugin_id: str, id: str, snapshots: Items) -> Taker | None:
+    snapshot = state.lifecycle.snapshot(plugin_id, id)
+    return None if snapshot is None else Taker(SNAPSHOTS, snapshot, *snapshots[id])
 
 
 # Which storage has a volume.

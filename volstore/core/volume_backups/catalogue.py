@@ -58,6 +58,14 @@ def shown_in(state: State, namespace: str) -> list[Repository]:
     return [row for row in state.volume_backups.repositories.in_namespace(namespace) if is_shown(state, row)]
 
 
+def shown_of(state: State, namespace: str, volume_id: str) -> list[Repository]:
+    """Those of `shown_in` that belong to the volume, or that have or had its ID."""
+    volume = state.volume(namespace, volume_id)
+    life = None if volume is None else life_of(state, volume)
+    rows = state.volume_backups.repositories.of_volume(namespace, volume_id, life)
+    return [row for row in rows if is_shown(state, row)]
+
+
 def target_refusal(state: State, namespace: str) -> Refusal | None:
     """Refuse a job unless the namespace has a target whose backups are known."""
     target = state.volume_backups.targets.get(namespace)
@@ -193,7 +201,7 @@ def backups_of(state: State, namespace: str, volume_id: str) -> list[Listed]:
     life = life_of(state, volume) if volume is not None else ()
     found = [
         Listed(row, saved)
-        for row in shown_in(state, namespace)
+        for row in shown_of(state, namespace, volume_id)
         for saved in row.backups
         if saved.volume == volume_id or row.disk == life
     ]

@@ -3,15 +3,17 @@ save it by other means."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Mapping
+from itertools import islice
 
 from volstore.core.lifecycle.disks import lives
-from volstore.core.problem import IN_TEXT, NOTICE, Problem, declare, per_namespace
+from volstore.core.problem import IN_TEXT, NAMED, NOTICE, Problem, declare, of_namespace
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue, settings
-from volstore.core.volume_backups.rows import Repository, Target
-from volstore.core.volumes.queries import VolumeQuery
-from volstore.core.volumes.rows import Key, Volume
+from volstore.core.volume_backups.rows import Target
+from volstore.core.volumes.census import Sorting
+from volstore.core.volumes.queries import VolumeKeys
+from volstore.core.volumes.rows import Volume
 
 NO_TARGET = declare(
     "no-backup-target",
@@ -54,12 +56,8 @@ _LACKS = {
 """Each of these follows "volume db1 has"."""
 
 
-_Saved = set[tuple[str, tuple[str, str, int] | None]]
-"""The namespace and the life of each disk that has a backup."""
-
-
 def of_all(state: State) -> Iterator[Problem]:
-    yield from _of_volumes(state, state.volumes(VolumeQuery()), _saved(state, state.volume_backups.repositories))
+    yield from _of_groups(state, _LACKING.groups(state))
     for target in state.volume_backups.targets:
         if risks := risks_of_folder(state, target):
             yield Problem(RISKY_FOLDER, "; ".join(risks), namespace=target.namespace)
@@ -81,29 +79,34 @@ def risks_of_folder(state: State, target: Target) -> list[str]:
 
 
 def of_one(state: State, volume: Volume) -> Iterator[Problem]:
-    return _of_volumes(state, [volume], _saved(state, catalogue.repositories_of(state, volume)))
+    if (group := _lacking(state, volume)) is not None:
+        keys = VolumeKeys()
+        keys.ids(volume.namespace).add(volume.id)
+        yield from _of_groups(state, {group: keys})
 
 
-def _saved(state: State, repositories: Iterable[Repository]) -> _Saved:
-    """One pass over all repositories is cheaper than a search for those of each volume."""
-    shown = (row for row in repositories if catalogue.is_shown(state, row))
-    return {(row.namespace, row.disk) for row in shown if not all(saved.leaving for saved in row.backups)}
-
-
-def _of_volumes(state: State, volumes: Iterable[Volume], backups: _Saved) -> Iterator[Problem]:
+def _of_groups(state: State, groups: Mapping[tuple[str, str], VolumeKeys]) -> Iterator[Problem]:
     """Only a node agent makes backups, so the volumes of plugins that no node agent runs are left out."""
     nodes = filter(None, (state.node(host.id) for host in state.attachments.hosts))
     plugins = {plugin_id for node in nodes for plugin_id in node.node_plugins}
-    found: dict[str, list[Key]] = {kind: [] for kind in _LACKS}
-    for volume in volumes if plugins else ():
-        kind = _risk(state, volume, backups) if volume.plugin_id in plugins else ""
-        if kind and not lives.is_second_name(state, volume):
-            found[kind].append((volume.namespace, volume.id))
     for kind, lack in _LACKS.items():
-        yield from per_namespace(kind, found[kind], "{} has " + lack, "{} have " + lack)
+        parts = [keys for (found, plugin_id), keys in groups.items() if found == kind and plugin_id in plugins]
+        for namespace in sorted({namespace for keys in parts for namespace in keys.namespaces()}):
+            first = [key for keys in parts for key in islice(keys.span(namespace), NAMED)]
+            number = sum(keys.count(namespace) for keys in parts)
+            yield of_namespace(kind, namespace, first, number, "{} has " + lack, "{} have " + lack)
 
 
-def _risk(state: State, volume: Volume, backups: _Saved) -> str:
+def _lacking(state: State, volume: Volume) -> tuple[str, str] | None:
+    """Return the kind of the volume's notice and the volume's plugin, or None if it has no notice."""
+    kind = _risk(state, volume)
+    return (kind, volume.plugin_id) if kind and not lives.is_second_name(state, volume) else None
+
+
+_LACKING = Sorting(_lacking, lambda state: bool(state.attachments.hosts))
+
+
+def _risk(state: State, volume: Volume) -> str:
     """Return the kind of the volume's notice, or "" if it has none."""
     if volume.namespace not in state.volume_backups.targets.rows or state.volume_backups.is_read_only(volume.namespace):
         return NO_TARGET
@@ -114,7 +117,7 @@ def _risk(state: State, volume: Volume, backups: _Saved) -> str:
         if volume.external_id and lives.main_volume(state, volume.plugin_id, volume.external_id) is None:
             return KEPT_ELSEWHERE
         return "" if settings.why_not_saved(state, volume) else NO_SCHEDULE
-    if (volume.namespace, catalogue.life_of(state, volume)) in backups:
+    if any(row.staying for row in catalogue.repositories_of(state, volume)):
         return ""
     # After a recovery, nobody knows the backups until a node has read the target again.
     return NO_BACKUP if catalogue.is_read(state, state.volume_backups.targets.rows[volume.namespace]) else ""

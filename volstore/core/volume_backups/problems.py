@@ -3,19 +3,25 @@ learn of a missing backup on the day of the restore."""
 
 from __future__ import annotations
 
+import heapq
+import math
 import shlex
 from collections.abc import Iterator
+from itertools import islice
+from typing import NamedTuple
 
 from volstore.common.units import format_duration, parse_duration
 from volstore.core.facts.values import facts_of
 from volstore.core.failover.rules import mount_refusal
 from volstore.core.lifecycle.rows import SECOND
-from volstore.core.problem import IN_TEXT, PROBLEM, Problem, declare, label
+from volstore.core.problem import IN_TEXT, PROBLEM, REST, Problem, declare, label
 from volstore.core.standbys.problems import set_manual
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue, expiry, jobs, losses, ownership, reading, settings
 from volstore.core.volume_backups.catalogue import advice
 from volstore.core.volume_backups.rows import Loss, Plan, Repository, Saved
+from volstore.core.volumes.census import Sorting
+from volstore.core.volumes.queries import VolumeKeys
 from volstore.core.volumes.rows import Key, Volume
 from volstore.protocol import phrases
 from volstore.protocol.volume_facts import BACKUP_PAUSE, LONGEST_PAUSE, NEVER_PAUSE
@@ -39,7 +45,9 @@ BACKUP_EMPTY = declare("backup-empty", PROBLEM, "A volume's last backup is empty
 BACKUPS_INCONSISTENT = declare(
     "backups-inconsistent", PROBLEM, "A volume's last two backups, or its only backup, are inconsistent.", IN_TEXT
 )
-_GRACE = 10 * SECOND
+_GRACE, _MINUTE = 10 * SECOND, 60 * SECOND
+_NEVER = 1 << 80
+MOST_WORDED = 100
 _IN_A_ROW = 2
 """Inconsistent backups are reported as soon as missing backups would be, which is after two periods."""
 
@@ -51,10 +59,9 @@ def of_all(state: State, now: int) -> Iterator[Problem]:
         if target.error and not catalogue.is_read(state, target):
             text = f"the backup target of namespace {target.namespace} can't be read: {target.error}"
             yield Problem(BACKUP_FAILS, text, "", "", target.namespace)
-    for plan in tables.plans:
-        yield from _of_plan(state, plan, now)
-    for repository in tables.repositories:
-        if not _looks_fine(repository) and catalogue.is_shown(state, repository):
+    yield from _of_plans(state, now)
+    for repository in tables.repositories.doubtful():
+        if catalogue.is_shown(state, repository):
             yield from _of_repository(state, repository, catalogue.volume_of(state, repository))
     for loss in tables.losses:
         yield _of_loss(state, loss)
@@ -66,10 +73,51 @@ def _of_loss(state: State, loss: Loss) -> Problem:
     )
 
 
-def _looks_fine(row: Repository) -> bool:
-    """A quick test that spares most repositories the search for their volumes."""
-    last = row.backups[-1] if row.backups else None
-    return not (row.damage or row.error) and (last is None or (last.consistent and last.files > 0 and not last.leaving))
+class _Deadline(NamedTuple):
+    """The volumes whose backups become overdue in the same minute. `log_time` and `date` count whole minutes, and the
+    earlier of the two decides. `fails` says that the last backup of each has failed."""
+
+    log_time: float
+    date: float
+    fails: bool
+
+
+_UNSCHEDULED = _Deadline(math.inf, math.inf, fails=True)
+
+
+def _deadline(state: State, volume: Volume) -> _Deadline | None:
+    plan = state.volume_backups.plan_of(volume.namespace, volume.id)
+    if plan is not None and plan.is_uncovered:
+        return _Deadline(-math.inf, -math.inf, fails=False)
+    if plan is None or not plan.every:
+        return _UNSCHEDULED if plan is not None and plan.error else None
+    log_time, date = overdue_at(plan)
+    return _Deadline(log_time // _MINUTE, date // _MINUTE, bool(plan.error))
+
+
+_DEADLINES = Sorting(_deadline, lambda state: bool(state.volume_backups.plans))
+
+
+def _of_plans(state: State, now: int) -> Iterator[Problem]:
+    """A target that is away makes the backups of all its volumes fail. So only the first MOST_WORDED volumes of each
+    kind get an entry of their own, and the others are counted."""
+    certain: dict[str, list[VolumeKeys]] = {BACKUP_OLD: [], BACKUP_FAILS: []}
+    keys: list[Key] = []
+    for group, members in _DEADLINES.groups(state).items():
+        left = min(group.log_time - state.log_time // _MINUTE, group.date - now // _MINUTE)
+        if left == 0 or group == _UNSCHEDULED:
+            keys += members
+        elif left < 0 or group.fails:
+            certain[BACKUP_OLD if left < 0 else BACKUP_FAILS].append(members)
+    for groups in certain.values():
+        keys += islice(heapq.merge(*groups), MOST_WORDED)
+    for key in sorted(keys):
+        if (plan := state.volume_backups.plan_of(*key)) is not None:
+            yield from _of_plan(state, plan, now)
+    for kind, groups in certain.items():
+        if (more := sum(map(len, groups)) - MOST_WORDED) > 0:
+            what = "have had no good backup for two periods" if kind == BACKUP_OLD else "have a failed last backup"
+            yield Problem(kind, f"{more} more volumes {what}", subject=REST, number=more, stage_of=BACKUP_FAILS)
 
 
 def of_one(state: State, volume: Volume, now: int) -> Iterator[Problem]:
@@ -82,7 +130,16 @@ def of_one(state: State, volume: Volume, now: int) -> Iterator[Problem]:
 
 
 def is_overdue(state: State, plan: Plan, now: int) -> bool:
-    return plan.every > 0 and plan.age(state.log_time, now) > 2 * plan.every + _GRACE
+    log_time, date = overdue_at(plan)
+    return state.log_time > log_time or now > date
+
+
+def overdue_at(plan: Plan) -> tuple[int, int]:
+    """Return the log time and the date after which the volume's backup is overdue. The earlier of the two decides."""
+    if not plan.every:
+        return _NEVER, _NEVER
+    patience = 2 * plan.every + _GRACE
+    return plan.good_at + patience, plan.good_date + patience if plan.good_date else _NEVER
 
 
 def with_cause(state: State, key: Key, refusal: str) -> str:

@@ -311,17 +311,30 @@ class Plans(DueRows[Plan]):
 class Repositories(DueRows[Repository]):
     """The table of repositories, which is also indexed by namespace and disk, and by the volume's ID."""
 
-    __slots__ = ("_by_disk", "_by_name")
+    __slots__ = ("_by_disk", "_by_former_name", "_by_name", "_doubtful")
 
     def __init__(self, tombstones: Tombstones, note: Note) -> None:
         super().__init__(REPOSITORY, "backup_repos", Repository, tombstones, note, grown(Repository, FullRepository))
         self._by_disk: Ordered[tuple[str, tuple[str, str, int], int, str]] = Ordered()
         self._by_name: Ordered[tuple[str, str, str]] = Ordered()
+        self._by_former_name: Ordered[tuple[str, str, str]] = Ordered()
+        self._doubtful: set[str] = set()
+
+    def doubtful(self) -> list[Repository]:
+        """The repositories that may have a problem, by ID."""
+        return [self.rows[id] for id in sorted(self._doubtful)]
 
     def of_name(self, namespace: str, volume_id: str) -> list[Repository]:
-        keys = takewhile(
-            lambda key: key[:2] == (namespace, volume_id), self._by_name.starting((namespace, volume_id, ""))
-        )
+        return self._named(self._by_name, namespace, volume_id)
+
+    def of_volume(self, namespace: str, volume_id: str, disk: tuple[str, str, int] | None) -> list[Repository]:
+        """The repositories of the disk, and those that have or had this volume ID, in the order of `in_namespace`."""
+        found = self.of_name(namespace, volume_id) + self._named(self._by_former_name, namespace, volume_id)
+        found += self.of_disk(namespace, disk) if disk is not None else ()
+        return [self.rows[key[3]] for key in sorted(set(map(_by_disk, found)))]
+
+    def _named(self, index: Ordered[tuple[str, str, str]], namespace: str, volume_id: str) -> list[Repository]:
+        keys = takewhile(lambda key: key[:2] == (namespace, volume_id), index.starting((namespace, volume_id, "")))
         return [self.rows[key[2]] for key in keys]
 
     def in_namespace(self, namespace: str) -> list[Repository]:
@@ -340,16 +353,35 @@ class Repositories(DueRows[Repository]):
 
     def _index(self, row: Repository) -> None:
         super()._index(row)
-        self._by_disk.add((row.namespace, row.disk or _NO_DISK, row.create_index, row.id))
+        self._by_disk.add(_by_disk(row))
+        for key in _by_former_names(row):
+            self._by_former_name.add(key)
         self._by_name.add((row.namespace, row.volume_id, row.id))
+        if (
+            row.damage
+            or row.error
+            or any(not last.consistent or not last.files or last.leaving for last in row.backups[-1:])
+        ):
+            self._doubtful.add(row.id)
 
     def _unindex(self, row: Repository) -> None:
         super()._unindex(row)
-        self._by_disk.remove((row.namespace, row.disk or _NO_DISK, row.create_index, row.id))
+        self._by_disk.remove(_by_disk(row))
+        for key in _by_former_names(row):
+            self._by_former_name.remove(key)
         self._by_name.remove((row.namespace, row.volume_id, row.id))
+        self._doubtful.discard(row.id)
 
 
 _NO_DISK = ("", "", 0)
+
+
+def _by_disk(row: Repository) -> tuple[str, tuple[str, str, int], int, str]:
+    return row.namespace, row.disk or _NO_DISK, row.create_index, row.id
+
+
+def _by_former_names(row: Repository) -> set[tuple[str, str, str]]:
+    return {(row.namespace, saved.volume, row.id) for saved in row.backups if saved.volume != row.volume_id}
 
 
 class VolumeBackups:

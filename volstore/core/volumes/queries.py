@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import heapq
+import sys
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain, groupby, islice, repeat, takewhile
 
@@ -86,11 +87,17 @@ class VolumeKeys:
     def __bool__(self) -> bool:
         return bool(self._ids)
 
-    def __contains__(self, namespace: str) -> bool:
+    def has(self, namespace: str) -> bool:
         return namespace in self._ids
 
     def __iter__(self) -> Iterator[Key]:
         return chain.from_iterable(self.span(namespace) for namespace in self.namespaces())
+
+    def __len__(self) -> int:
+        return sum(map(len, self._ids.values()))
+
+    def count(self, namespace: str) -> int:
+        return len(self._ids.get(namespace, ()))
 
     def namespaces(self) -> list[str]:
         """All namespaces with a key, in order."""
@@ -123,6 +130,17 @@ class VolumeKeys:
             first, beyond = after[1], True
         found = ids.starting(first, after=beyond)
         return zip(repeat(namespace), takewhile(lambda id: id.startswith(prefix), found) if prefix else found)
+
+    def span_backwards(self, namespace: str, prefix: str, before: Key | None) -> Iterator[Key]:
+        """The keys of one namespace whose IDs start with `prefix`, strictly before `before`, in descending order."""
+        ids = self._ids.get(namespace)
+        if ids is None or (before is not None and before[0] < namespace):
+            return iter(())
+        ends = [before[1]] if before is not None and before[0] == namespace else []
+        # All IDs with the prefix lie below this string. The highest character has no successor.
+        if stem := prefix.rstrip(chr(sys.maxunicode)):
+            ends.append(stem[:-1] + chr(ord(stem[-1]) + 1))
+        return zip(repeat(namespace), ids.backwards(prefix, min(ends, default=None)))
 
 
 class _Groups:
@@ -275,8 +293,8 @@ class VolumeIndex:
             return replace(query, plugin_id="")
         return query
 
-    def candidates(self, query: VolumeQuery, after: Key | None) -> Iterator[Key]:
-        """Return the keys after `after` that may match `query`, in order.
+    def candidates(self, query: VolumeQuery, after: Key | None, reverse: bool = False) -> Iterator[Key]:
+        """Return the keys that may match `query` and follow the key `after`, in ascending order or in `reverse`.
 
         The namespace and the prefix are applied exactly. Of the filters by node and by plugin, only one is applied, so
         the caller must check the other.
@@ -288,15 +306,19 @@ class VolumeIndex:
         else:
             ranges = [self._all]
         namespaces = self._all.namespaces() if query.namespace is None else [query.namespace]
+        span = VolumeKeys.span_backwards if reverse else VolumeKeys.span
         return chain.from_iterable(
-            _merged([keys.span(namespace, query.prefix, after) for keys in ranges if namespace in keys])
-            for namespace in namespaces
+            _merged([span(keys, namespace, query.prefix, after) for keys in ranges if keys.has(namespace)], reverse)
+            for namespace in (reversed(namespaces) if reverse else namespaces)
         )
+
+    def count(self, namespace: str) -> int:
+        return self._all.count(namespace)
 
     def uses_plugin(self, plugin_id: str, namespace: str | None = None) -> bool:
         """Whether any volume (of that namespace) names this plugin."""
         keys = self._by_plugin.named(plugin_id)
-        return keys is not None and (namespace is None or namespace in keys)
+        return keys is not None and (namespace is None or keys.has(namespace))
 
     def claimed_by(self, allocation_id: str) -> Collection[Key]:
         return self._by_allocation.get(allocation_id, ())
@@ -309,11 +331,11 @@ class VolumeIndex:
         return self._by_node.names()
 
 
-def _merged(spans: list[Iterator[Key]]) -> Iterator[Key]:
+def _merged(spans: list[Iterator[Key]], reverse: bool) -> Iterator[Key]:
     """Merge sorted spans of keys, without duplicates. A volume that is claimed on several nodes is in several spans."""
     if len(spans) == 1:
         return spans[0]
-    return (key for key, _ in groupby(heapq.merge(*spans)))
+    return (key for key, _ in groupby(heapq.merge(*spans, reverse=reverse)))
 
 
 # Volumes with the same plugin and external ID are one disk.
@@ -375,6 +397,10 @@ class Disks:
     def first(self, plugin_id: str, external_id: str) -> Key | None:
         there = self._keys.get(plugin_id, NOTHING).get(external_id)
         return next(iter(there)) if isinstance(there, Ordered) else there
+
+    def all(self, plugin_id: str, external_id: str) -> Iterable[Key]:
+        there = self._keys.get(plugin_id, NOTHING).get(external_id)
+        return () if there is None else there if isinstance(there, Ordered) else (there,)
 
     def without_external_id(self, plugin_id: str, id: str) -> tuple[Key, ...]:
         return self._without.get((plugin_id, id), ())

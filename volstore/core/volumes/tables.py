@@ -134,13 +134,22 @@ class Volumes:
         self._recent.loaded(volume.touch_index)
         self._touched[volume.namespace] = max(self._touched.get(volume.namespace, 0), volume.touch_index)
 
-    def matching(self, query: VolumeQuery, after: Key | None = None) -> Iterator[Volume]:
-        found = map(self.table.rows.__getitem__, self._index.candidates(query, after))
+    def matching(self, query: VolumeQuery, after: Key | None = None, reverse: bool = False) -> Iterator[Volume]:
+        found = map(self.table.rows.__getitem__, self._index.candidates(query, after, reverse))
         # The index is exact unless the query filters by both plugin and node, so most lists needn't check each volume.
         return filter(query.matches, found) if query.plugin_id and query.node_id else found
 
+    def changed_since(self, index: int) -> set[Key] | None:
+        return self._recent.since(index)
+
+    def keys_on_disk(self, plugin_id: str, external_id: str) -> Iterable[Key]:
+        return self._index.disks.all(plugin_id, external_id)
+
     def indexed_part(self, query: VolumeQuery) -> VolumeQuery:
         return self._index.indexed_part(query)
+
+    def count(self, namespace: str) -> int:
+        return self._index.count(namespace)
 
     def uses_plugin(self, plugin_id: str) -> bool:
         return self._index.uses_plugin(plugin_id)
