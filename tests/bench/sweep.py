@@ -75,7 +75,12 @@ _MORE = (
     "/v1/nodes?storage=true",
 )
 """These are asked besides each route's plain form. BEFORE becomes the index before the last change."""
-_SEARCHES = {"/v1/search": {"Prefix": "db", "Context": "all"}, "/v1/search/fuzzy": {"Text": "db", "Context": "all"}}
+_WITH_BODIES = {
+    "/v1/search": {"Prefix": "db", "Context": "all"},
+    "/v1/search/fuzzy": {"Text": "db", "Context": "all"},
+    "/v1/volumes/plan": {"Volumes": [sweep_data.as_body(sweep_data.drawn(0)[0])]},
+}
+"""These routes only read, although their method is PUT."""
 _COMMANDS = (
     "status",
     "volume status db",
@@ -163,7 +168,7 @@ class Cluster:
         while len(times) < 5 and sum(times[1:]) < 200:
             asked = target.replace("BEFORE", str(self._change()))
             before = processor_seconds(self.pids)
-            answer, content = self.ask(asked, _SEARCHES.get(target))
+            answer, content = self.ask(asked, _WITH_BODIES.get(target))
             times.append((processor_seconds(self.pids) - before) * 1000)
         return Cost(answer.status, median(times), len(content), self._pass_ms())
 
@@ -198,7 +203,7 @@ def targets(document: dict[str, Any]) -> list[str]:
             is_paged = "per_page" in json.dumps(methods["get"].get("parameters", ()))
             query = "&".join(filter(None, (_NEEDED.get(path), "per_page=100" * is_paged)))
             found.append(re.sub(r"\{\w+\}", id, path) + (query and f"?{query}"))
-    return [*found, *_MORE, *_SEARCHES]
+    return [*found, *_MORE, *_WITH_BODIES]
 
 
 @contextmanager
