@@ -643,6 +643,12 @@ export interface NodeView {
   TLSEnabled: boolean
 }
 
+export interface OldestBackupView {
+  Namespace: string
+  Time: number
+  VolumeID: string
+}
+
 export interface OperationView {
   Attempt: number
   CSIName: string
@@ -770,6 +776,7 @@ export interface SafetyView {
   BackedUp: number
   CanFailOver: number
   FailedOver: FailedOverView[]
+  OldestBackup: OldestBackupView | null
   Replicated: number
   Running: number
   Services: number
