@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from tests.core.lifecycle.simulation import World
 from volstore.core.backups import pause
 from volstore.core.belongings import remove_volume
+from volstore.core.conditions import traits
 from volstore.core.kept import after_restore, bin, making_room, safeguards, taken_names
 from volstore.core.legacy.commands import RestoreBackupV2
 from volstore.core.lifecycle.actions import creating, deleting
@@ -86,6 +87,12 @@ _REPLACING, _SCHEDULING = (
 _NO_PAUSE = SimpleNamespace(reason=_gives(""))
 PROTECTING = f"{_RESTORES} protect create_from_class deregister bring_back end_kept"
 FAULTS = {
+    "a dialog deletes a later volume": Fault(
+        "another disk than it showed", "calm create delete hesitate", [(traits, "difference", _gives(""))]
+    ),
+    "a dialog skips the promised bin": Fault(
+        "another consequence", "calm create_from_class change_bin hesitate", [(traits, "difference", _gives(""))]
+    ),
     "a restore lifts a protection": Fault(
         "a protected disk is deleted", PROTECTING, [(safeguards, "protect_again", _gives(None))]
     ),

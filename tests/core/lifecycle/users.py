@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from tests.core.lifecycle.fleet import NODES, SECRETS, wanted
 from tests.core.lifecycle.witness import key_of
 from tests.core.machine import SECOND
 from volstore.core.classes.commands import PutGuardedClass
 from volstore.core.classes.rows import GuardedClass, Schedule
+from volstore.core.conditions.commands import OnlyIf
+from volstore.core.conditions.traits import time_in_bin
 from volstore.core.facts.commands import RegisterWithFacts, SetFacts
 from volstore.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, RestoreVolume, RevertToKept, RevertVolume
 from volstore.core.kept.making_room import MakeRoom
@@ -45,7 +49,8 @@ class Users:
         further += (self.bring_back, self.end_kept, self.revert, self.forget_snapshot, self.rename, self.replace)
         self._acts = (self.create, self.delete, *further)
         self._weights = [3, draw.choice((1, 3)), *(draw.choice((0, 1, 1, 4)) for _ in further)]
-        only_if_favoured = self.protect, self.make_room, self.undo, self.edit
+        only_if_favoured = self.protect, self.make_room, self.undo, self.edit, self.hesitate, self.change_bin
+        self._dialogs = []
         if favourites := [act for act in (*self._acts, *only_if_favoured) if act.__name__ in world.favoured]:
             self._acts, self._weights = favourites, [world.favoured.count(act.__name__) for act in favourites]
             self._ids = self._ids[:2]
@@ -222,6 +227,28 @@ class Users:
         disk = self._witness.disk_of(volume) if volume is not None else None
         if self._does(DeleteVolume(*key, despite_snapshots=despite)):
             self._witness.condemn(disk, with_snapshots=despite)
+
+    def hesitate(self):
+        """A user opens a Delete dialog, or confirms one that has long been open. Only seeds that favour this do it."""
+        state = self._world.state
+        if len(self._dialogs) < 3:
+            if (volume := self._volume()).external_id:
+                self._dialogs.append((volume, self._witness.disk_of(volume), time_in_bin(state, volume)))
+            return
+        shown, disk, keep = self._dialogs.pop(0)
+        now = state.volume(*key_of(shown))
+        now_disk = now and self._witness.disk_of(now)
+        expected = {"CreateIndex": shown.create_index, "ExternalID": shown.external_id, "KeepDeleted": keep}
+        if self._does(OnlyIf(DeleteVolume(*key_of(shown), despite_snapshots=True), expected)):
+            # The disk is gone if an earlier delete has reached the driver, and its answer is still to come.
+            assert now_disk is disk or now_disk is None, "a dialog deleted another disk than it showed"
+            assert (state.volume(*key_of(shown)) is None) == bool(keep), "a dialog had another consequence than it named"
+            self._witness.condemn(disk, with_snapshots=True)
+
+    def change_bin(self):
+        """Only seeds that favour this act do it."""
+        if row := self._world.state.classes.get("fast"):
+            self._does(PutGuardedClass(replace(row, keep_deleted=self._draw.choice((0, 600)) * SECOND)))
 
     def protect(self):
         """Only seeds that favour this act do it. No protection stops a delete that is already on its way."""
