@@ -150,7 +150,11 @@ def test_delete_is_not_offered_if_the_plugin_cannot_delete(page, host):
     register(host, "lasting", "bare")
     page.goto("#/volumes/default/lasting")
     expect(page.get_by_role("button", name="Deregister")).to_be_visible()
-    expect(page.get_by_role("button", name="Delete", exact=True)).to_have_count(0)
+    delete = page.get_by_role("button", name="Delete", exact=True)
+    expect(delete).to_have_count(0)
+    send(host.url, "volume/csi/lasting", method="DELETE")
+    expect(card(page, "Former disks").get_by_role("button", name="Restore")).to_be_visible()
+    expect(delete).to_have_count(0)
 
 
 def test_a_dialog_without_a_condition_neither_opens_nor_writes(page, host):

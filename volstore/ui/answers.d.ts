@@ -507,6 +507,7 @@ export interface JobDescriptionView {
 }
 
 export interface KeptVolumeView {
+  CanDelete: boolean
   Capacity: number
   Class: string
   CreateIndex: number

@@ -242,7 +242,9 @@ class Users:
         if self._does(OnlyIf(DeleteVolume(*key_of(shown), despite_snapshots=True), expected)):
             # The disk is gone if an earlier delete has reached the driver, and its answer is still to come.
             assert now_disk is disk or now_disk is None, "a dialog deleted another disk than it showed"
-            assert (state.volume(*key_of(shown)) is None) == bool(keep), "a dialog had another consequence than it named"
+            assert (state.volume(*key_of(shown)) is None) == bool(keep), (
+                "a dialog had another consequence than it named"
+            )
             self._witness.condemn(disk, with_snapshots=True)
 
     def change_bin(self):

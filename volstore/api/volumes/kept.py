@@ -6,8 +6,9 @@ and block its name, and nobody could see or remove it. A revert is here because 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace as replaced
+from functools import cache
 from operator import attrgetter
 
 from msgspec import UNSET, Struct, UnsetType
@@ -56,12 +57,14 @@ class KeptVolumeView(View):
       nanoseconds since 1970, and are 0 if there is no such time.
     - `OperationID` is the operation that is destroying the disk, and `Error` says why the last try didn't destroy it.
     - `Damaged` says that a delete of the disk was begun, so files may be missing.
+    - `CanDelete` is false if the plugin can never delete the disk.
     - `KeepDeleted` is how long a delete would now leave the disk in the bin. It is empty if a delete would destroy it.
     - `Lost` says that the disk is replicated, and that both of its hosts have left the cluster.
     - `Meta` has the volume's labels, and is absent if it has none.
     - `UsedBytes` is the space that the disk takes, or null if its plugin doesn't say.
     """
 
+    can_delete: bool
     capacity: int
     class_: str
     create_index: int
@@ -84,9 +87,15 @@ class KeptVolumeView(View):
     why: str
 
 
-def _view(state: State, row: KeptVolume, used: int | None = None) -> KeptVolumeView:
+def _view(
+    state: State,
+    row: KeptVolume,
+    used: int | None = None,
+    deletes: Callable[[State, str], bool] = lifecycle_volumes.plugin_deletes,
+) -> KeptVolumeView:
     disk, destruction = state.lifecycle.disks.get(row.disk), bin.destruction_of(state, *row.disk)
     return KeptVolumeView(
+        can_delete=deletes(state, row.volume.plugin_id),
         capacity=row.volume.capacity,
         class_=disk.class_name if disk is not None else "",
         create_index=row.create_index,
@@ -139,7 +148,8 @@ def _list(call: http.Call) -> http.Query:
         sees_all = call.caller.rights(state).acl.management
         return iter([row for row in state.kept if sees_all or not in_remade_namespace(state, row)])
 
-    measured = replaced(KEPT, view=lambda state, row: _view(state, row, used_bytes(call, row.volume)))
+    deletes = cache(lifecycle_volumes.plugin_deletes)  # It looks at all controllers, and rows share few plugins.
+    measured = replaced(KEPT, view=lambda state, row: _view(state, row, used_bytes(call, row.volume), deletes))
     return measured.list_where(call, (lambda row: row.volume.id == volume_id) if volume_id else None, visible)
 
 

@@ -79,7 +79,8 @@ const actions = (row) =>
     'div',
     { class: 'actions' },
     action('Restore', row.denied, () => restore(row)),
-    action('Delete', row.denied || (row.Protected ? 'It is protected.' : ''), () => destroy(row), 'careful'),
+    row.CanDelete &&
+      action('Delete', row.denied || (row.Protected ? 'It is protected.' : ''), () => destroy(row), 'careful'),
   )
 
 /** @param {Row} row */
