@@ -10,6 +10,8 @@ from tests.core.classes.helpers import minutes, schedule, taken
 from tests.core.classes.storage import Storage, create
 from tests.core.machine import fingerprint, volume
 from tests.problems import of_registry, of_volume, title_of
+from volstore.api.events.summaries import change_words
+from volstore.core.history.reading import changes_of
 from volstore.core.lifecycle.commands import DeleteSnapshot, DeleteVolume, TakeSnapshots, WantedSnapshot
 from volstore.core.lifecycle.rows import CREATE_VOLUME, CUT_SNAPSHOT, REMOVE_SNAPSHOT
 from volstore.core.schedules.commands import AT_ONCE, RunSchedules, SetSchedule
@@ -43,6 +45,8 @@ def test_snapshots_come_each_period_and_only_old_scheduled_ones_go(storage):
     storage.run(75 * 60)
     assert taken(storage) == [30, 40, 50, 60, 70]
     assert storage.snapshots()[0].name == "mine"
+    told = map(change_words, changes_of(storage.state, "default", "db"))
+    assert [words for words in told if words.startswith("snapshot ")] == ["snapshot mine taken"]
     assert problems(storage) == ""
 
 
