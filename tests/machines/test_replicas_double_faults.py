@@ -5,7 +5,6 @@ import re
 import pytest
 
 from tests.machines import lvm
-from tests.machines.lab import at_once
 from tests.machines.replicas import LVM, VOLUME
 
 
@@ -75,9 +74,18 @@ def test_a_flagged_pool_stays_stopped_until_the_printed_commands_have_repaired_i
     replicas.compare_copies()
 
 
-def test_both_disks_fail_under_the_writer_and_return(replicas):
-    hosts = replicas.settle()
-    at_once(*(host.pool.fail for host in hosts))
+@pytest.mark.parametrize("first", ["standby", "holder"])
+def test_both_disks_fail_under_the_writer_and_return(replicas, first):
+    """DRBD acknowledges a write that has failed on the holder's disk alone. If the other disk then fails before the
+    holder has disconnected, nothing on either disk tells which copy has that write. The manual has that limit."""
+    holder, standby = hosts = replicas.settle()
+    if first == "holder":
+        holder.pool.fail()
+        replicas.until(lambda: replicas.drbd(standby).connection != "Connected", "the holder has disconnected")
+        standby.pool.fail()
+    else:
+        standby.pool.fail()
+        holder.pool.fail()
     replicas.until(lambda: "no usable copy" in replicas.problems(), "health says that no copy works")
     for host in hosts:
         host.pool.restore()
