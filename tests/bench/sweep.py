@@ -11,6 +11,7 @@ import argparse
 import gc
 import http.client
 import json
+import math
 import re
 import resource
 import subprocess
@@ -109,7 +110,7 @@ class Cost(NamedTuple):
 
 class Cluster:
     def __init__(self, servers: list[Agent], folder: Path) -> None:
-        self._folder, self._numbers, self._reported = folder, count(), 0.0
+        self._folder, self._numbers, self._reported = folder, count(), -math.inf
         self.reports: list[tuple[str, dict[str, object]]] = []
         self._connect(servers[0])
         address = self.json("/v1/status/leader")
@@ -150,9 +151,6 @@ class Cluster:
                 time.sleep(1.2)
                 if processor_seconds(self.pids) - before < 0.06:
                     return
-
-    def unsettle(self) -> None:
-        self._reported = 0.0
 
     def _change(self) -> int:
         """Change one volume, so that no answer comes from a cache. Returns the index before that change."""
@@ -226,9 +224,10 @@ def _cluster(site: Site) -> Iterator[Cluster]:
 
 
 def _alone(sizes: list[int]) -> Iterator[Cluster]:
-    with _cluster(Site(agents=False)) as cluster:
-        for first, end in zip([0, *sizes], sizes, strict=False):
-            cluster.register(range(first, end))
+    """Each size has new servers, because the caches of earlier requests would count as its memory."""
+    for size in sizes:
+        with _cluster(Site(agents=False)) as cluster:
+            cluster.register(range(size))
             yield cluster
 
 
@@ -287,7 +286,6 @@ def main() -> None:
         costs: dict[str, list[Cost]] = {}
         for size, cluster in zip(sizes, clusters(sizes), strict=True):
             term, cluster.longest[0] = cluster.term(), 0.0
-            cluster.unsettle()
             cluster.settle()
             mib, settling = resident_mib(cluster.pids), cluster.longest[0] * 1000
             for name in (*targets(cluster.json("/v1/openapi.json")), *_COMMANDS):
