@@ -160,7 +160,15 @@ class Change(Frozen, frozen=True):
 
 
 _encode = msgspec.msgpack.Encoder().encode
-decode = msgspec.msgpack.Decoder(Change).decode
+_decode = msgspec.msgpack.Decoder(Change).decode
+
+
+def decode(encoded: bytes) -> Change:
+    """Decode a change. Appliers store its row again, so a row without labels must not keep the form that has labels."""
+    change = _decode(encoded)
+    return change if change.row is None else replace(change, row=with_labels(change.row, change.row.meta))
+
+
 _NOTHING = _encode(None)
 _NIL = msgspec.Raw(_NOTHING)
 
@@ -332,7 +340,7 @@ def undone(row: Volume | None, change: Change) -> Volume | None:
     if change.cut:
         raise CanNotUndo
     if change.gone:
-        return change.row and with_labels(change.row, change.row.meta)  # Every form is decoded as the longest form.
+        return change.row
     if row is None:
         raise CanNotUndo
     before: dict[str, Any] = {
