@@ -254,8 +254,8 @@ async def test_a_reader_that_takes_nothing_is_let_go_and_slows_nobody() -> None:
             events = api.registry.events
             await until(partial(_listened_by, events, 1))
             async with listen(api, f"topic=CSIVolume&index={api.registry.state.index + 1}") as quick:
-                for _ in range(1_000):
-                    index = await api.register("v", Context={"fat": "x" * 60_000})
+                for number in range(1_000):
+                    index = await api.register("v", Context={"fat": str(number).ljust(60_000, "x")})
                     assert (await quick.told())["Index"] == index
                     if events.streams == 1:
                         break

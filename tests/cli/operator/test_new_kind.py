@@ -17,7 +17,7 @@ from volstore.api.health import checks, metrics
 from volstore.cli.volumes import overview
 from volstore.core import problem
 from volstore.core.state import State
-from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes import census
 
 GUIDE = Path(__file__).parents[3] / "docs/contributing/recipes.md"
 
@@ -31,8 +31,9 @@ def weight(request, monkeypatch):
         "PROBLEM": request.param,
         "Iterator": Iterator,
         "State": State,
-        "VolumeQuery": VolumeQuery,
+        "Sorting": census.Sorting,
     }
+    monkeypatch.setattr(census, "SORTINGS", list(census.SORTINGS))
     with patch.dict(problem.KINDS):
         exec(recipe, names)
         check = checks.Check(lambda seen: names["of_tiny_volumes"](seen.state))
