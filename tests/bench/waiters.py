@@ -54,7 +54,7 @@ async def measure(waiters: int, rounds: int) -> dict[str, float]:
             await add_plugin(session, lead.url)
 
             async def register() -> int:
-                body = {"Volumes": [volume(_ID)]}
+                body = {"Volumes": [volume(_ID, Context={"at": str(time.time_ns())})]}
                 async with session.put(f"{lead.url}/v1/volume/csi/{_ID}", json=body) as response:
                     response.raise_for_status()
                     return int(response.headers["X-Nomad-Index"])
