@@ -18,7 +18,7 @@ from volstore.client.exchange import (
     Headers,
     Transport,
     accepted,
-    keeping_secrets,
+    against_losses,
     request_of,
 )
 from volstore.client.members import Members, new_key
@@ -199,7 +199,7 @@ class Client:
         if volumes:
             # The path names only the first volume, and the body has them all.
             path = f"/v1/volume/csi/{segment(volumes[0]['ID'])}"
-            parameters = {**_within(namespace), **keeping_secrets(volumes), **_cas(cas)}
+            parameters = {**_within(namespace), **against_losses(volumes), **_cas(cas)}
             await self.ask("PUT", path, parameters, {"Volumes": volumes}, headers=CREATE_ONLY if create_only else None)
 
     async def plan(
@@ -213,7 +213,7 @@ class Client:
         """
         if not volumes:
             return []
-        parameters = {**_within(namespace), **keeping_secrets(volumes), **_cas(cas)}
+        parameters = {**_within(namespace), **against_losses(volumes), **_cas(cas)}
         return list((await self.request("PUT", "/v1/volumes/plan", parameters, {"Volumes": volumes}))["Volumes"])
 
     async def deregister(
@@ -246,7 +246,7 @@ class Client:
 
         id, namespace = volume["ID"], volume.get("Namespace") or namespace
         path = f"/v1/volume/csi/{segment(id)}/create"
-        parameters = {**_within(namespace), **keeping_secrets([volume])}
+        parameters = {**_within(namespace), **against_losses([volume])}
         await self._operate("PUT", path, parameters, {"Volumes": [volume]}, progress)
         return await self.read(Volume, id, namespace=namespace)
 

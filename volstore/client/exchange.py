@@ -24,7 +24,7 @@ _BLOCKING = re.compile(r"[?&]index=0*[1-9]")
 _WAITING = re.compile(r"[?&]wait=|^/v1/operator/(snapshot|compact)")
 
 
-def keeping_secrets(volumes: Collection[Mapping[str, Any]]) -> dict[str, str]:
+def against_losses(volumes: Collection[Mapping[str, Any]]) -> dict[str, str]:
     """Return the parameters without which a server of 0.7 loses something in a register or a create.
 
     Without `keep_secrets`, that server removes the secrets that the request leaves out. The parameter is missing if a

@@ -1,16 +1,18 @@
 """`volstore volume apply --prune` removes what it planned within the scope that it was given, and nothing else."""
 
+import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.cli.conftest import write
 from tests.cli.volumes.helpers import block, meanwhile
-from tests.core.machine import allocation
+from tests.core.machine import allocation, volume
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import WRITE
 from volstore.core.facts.commands import SetFacts
+from volstore.core.kept.rows import DEREGISTERED, KeptVolume
 
 ALL = {"default/a", "default/b", "prod/c", "prod/d"}
 
@@ -22,6 +24,14 @@ def folder(path):
 def remove(*paths):
     for path in paths:
         Path(path).unlink()
+
+
+def rename(old, new):
+    Path(old).rename(new)
+
+
+def git(*words):
+    subprocess.run(["git", "-C", "git", "-c", "user.name=t", "-c", "user.email=t@t.example", *words], check=True)
 
 
 @pytest.fixture
@@ -130,6 +140,45 @@ async def test_nothing_is_pruned_while_an_entry_cannot_be_read(prune, cli, targe
     assert (await cli("volume", "apply", "git")).code == 0
 
 
+@pytest.mark.parametrize("name", ["b.hlc", "all", ".b.hcl", "b.hcl.txt", "b.yaml"])
+async def test_a_file_with_a_wrong_name_keeps_its_volume(prune, name):
+    rename("git/default/b.hcl", f"git/default/{name}")
+    if name == "b.yaml":
+        write("git/default/b.yaml", "id: b\n")
+    refused, gone = await prune("--namespace=*", "--yes", "git")
+    assert (refused.code, gone) == (1, set())
+    assert f"would deregister default/b, which is in the skipped file git/default/{name}" in refused.stderr
+
+
+async def test_other_skipped_files_hold_up_nothing(prune):
+    remove("git/default/b.hcl")
+    write("git/default/b.md", "# Why b was removed\n\nNobody needs it.")
+    write("git/.pipeline.yml", "stages: [plan]\n")
+    write("git/default/a.hcl~", block("a", 'namespace = "default"'))
+    write("git/prod/b.sample", block("b", 'namespace = "prod"'))
+    done, gone = await prune("--namespace=*", "--yes", "git")
+    assert (done.code, gone) == (0, {"default/b"})
+
+
+@pytest.mark.parametrize("missing", ["git/prod/c.hcl", "git/prod"])
+async def test_nothing_is_pruned_from_a_partial_checkout(prune, missing):
+    git("init")
+    if missing == "git/prod":  # This is what a clone without --recurse-submodules leaves of a submodule.
+        rename("git/prod", "elsewhere")
+        folder("git/prod")
+        git("update-index", "--add", "--cacheinfo", f"160000,{'1' * 40},prod")
+    else:
+        git("add", ".")
+        git("commit", "--message=volumes")
+        git("sparse-checkout", "set", "default")
+    refused, gone = await prune("--namespace=*", "--yes", "git")
+    assert (refused.code, f"git hasn't checked out {missing}," in refused.stderr, gone) == (1, True, set()), refused
+
+    remove("git/default/b.hcl")
+    done, gone = await prune("--namespace=default", "--yes", "git/default")
+    assert (done.code, gone) == (0, {"default/b"})
+
+
 async def test_it_prunes_no_volume_that_was_changed_meanwhile(prune, registry, monkeypatch):
     remove("git/default/a.hcl", "git/default/b.hcl")
     meanwhile(monkeypatch, registry, lambda _: SetFacts("default", "a", {"failover": "manual"}))
@@ -143,3 +192,23 @@ async def test_it_prunes_nothing_after_a_register_has_failed(prune, registry, mo
     meanwhile(monkeypatch, registry, lambda _: SetFacts("default", "b", {"failover": "manual"}))
     done, gone = await prune("--namespace=default", "--yes", "git")
     assert (done.code, done.stdout.endswith("2 unchanged, 1 not tried\n"), gone) == (1, True, set())
+
+
+@pytest.mark.parametrize("secrets", ["secrets {}", 'secrets { key = "1" }'])
+async def test_a_changed_id_drops_no_secrets_that_are_kept_out_of_git(prune, secrets):
+    same = 'namespace = "default"', 'external_id = "disk"'
+    write("git/default/e.hcl", block("e", *same, 'secrets { key = "1" }'))
+    await prune("--namespace=*", "git")
+    write("git/default/e.hcl", block("renamed", *same))
+    refused, _ = await prune("--namespace=*", "--yes", "git")
+    assert (refused.code, "default/e has secrets for its disk" in refused.stderr) == (1, True), refused
+    write("git/default/e.hcl", block("renamed", *same, secrets))
+    assert (await prune("--namespace=*", "--yes", "git"))[0].stdout.endswith("1 created, 1 deregistered, 4 unchanged\n")
+
+
+async def test_a_file_that_comes_back_drops_no_secrets_of_its_kept_volume(prune, registry):
+    row = volume("e", external_id="disk", plugin_id="plugin-id1", secrets={"key": "1"})
+    registry.state.kept.store(KeptVolume(volume=row, why=DEREGISTERED))
+    write("git/default/e.hcl", block("e", 'namespace = "default"', 'external_id = "disk"'))
+    refused, _ = await prune("--namespace=*", "--yes", "git")
+    assert (refused.code, "volstore volume restore --namespace=default -- e" in refused.stderr) == (1, True), refused

@@ -122,11 +122,14 @@ async def test_a_file_from_before_a_revert_is_outdated(run, cli, is_destroyed):
     assert (refused.code, "deregister" in refused.stderr) == (1, False)
     assert 'present data is on "pid-3"' in refused.stderr
     await run("deregister db")
+    file += "\nsecrets {}\n"
+    planned = await cli("volume", "apply", "--dry-run", "-", stdin=file.encode())
     applied = await cli("volume", "apply", "-", stdin=file.encode())
     if is_destroyed:
         assert (applied.code, 'volume "pid-1" could not be found' in applied.stderr) == (1, True)
     else:
-        assert 'outdated disk "pid-1", and the data that it last had is on "pid-3"' in applied.stderr
+        for result in (planned, applied):
+            assert 'outdated disk "pid-1", and the data that it last had is on "pid-3"' in result.stderr
 
 
 async def test_a_file_with_a_source_names_the_kept_disk(run, cli):

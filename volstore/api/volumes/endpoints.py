@@ -18,7 +18,7 @@ from volstore.api.volumes.facts import REQUIRE_META, FactsByVolume, with_facts
 from volstore.api.volumes.lists import ChangesView
 from volstore.api.volumes.other_disks import TellingOfOtherDisks
 from volstore.api.volumes.queries import ReadVolume, list_query
-from volstore.api.volumes.registered import Registered
+from volstore.api.volumes.registered import registered
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.core.attachments.claiming import listed_refusal
 from volstore.core.rules import Refusal
@@ -47,6 +47,9 @@ async def _register(call: http.Call) -> http.Reply:
     command, facts = registers.command_of(call, registers.volumes_of(call))
     if not call.service.registry.state.has(levels.LEFT_OUT_STAYS):
         command = await registers.for_older_members(call, command)
+        if call.query.flag(registers.EMPTY_REMOVES.name):
+            await call.barrier()
+            registers.refuse_early_removals(call.service.registry.state, command)
     await hidden.refuse_guesses(call, command)
     with TellingOfOtherDisks(call, command.volumes):
         try:
@@ -71,10 +74,8 @@ async def _commit_register(call: http.Call, command: RegisterVolumes, facts: Fac
     read_at = cas.read_at(call, [(volume.namespace, volume.id) for volume in command.volumes])
     if registering.asks_plugins(state, command):
         return await registering.register(call, command, facts, read_at)
-    answer = Registered(call, [])
     done = await cas.commit(call, command, with_facts(_NOT_TOO_LARGE, facts), read_at)
-    answer.add(command)
-    return done.reply(answer.json(done.index))
+    return done.reply(registered(call, command, [], applied_at=done.index, index=done.index))
 
 
 _NOT_TOO_LARGE: http.Prepare[RegisterVolumes] = http.unless(rewriting_refusal)

@@ -171,21 +171,27 @@ def _warnings(call: http.Call, given: Volume, before: int) -> Iterator[str]:
             f"volume {given.id} gets the content of its source, but the data that it last had is on the disk "
             f"{described(call, [row])}: {_how_to_change_disks(given)}"
         )
-    elif volume is not None and (later := _later_disks(call, volume)):
+    elif volume is not None:
+        yield from of_outdated_disk(call, volume)
+    its_class = class_of(state, volume) if volume is not None else None
+    if volume is not None and its_class is not None and its_class.schedule and disk_rights.other_owner(state, volume):
+        yield f"volume {volume.id} doesn't follow its class's schedule, as its disk belongs to another namespace"
+
+
+def of_outdated_disk(call: http.Call, volume: Volume) -> Iterator[str]:
+    """Yield a warning if a new volume gets an older disk than the one that its ID last had."""
+    if later := _later_disks(call, volume):
         yield (
             f"volume {volume.id} gets the outdated disk {quoted(volume.external_id)}, and the data that it last had is "
             f"on {described(call, later)}: {_how_to_change_disks(volume)}"
         )
-    its_class = class_of(state, volume) if volume is not None else None
-    if volume is not None and its_class is not None and its_class.schedule and disk_rights.other_owner(state, volume):
-        yield f"volume {volume.id} doesn't follow its class's schedule, as its disk belongs to another namespace"
 
 
 def _later_disks(call: http.Call, volume: Volume) -> list[KeptVolume]:
     """The kept volumes of this ID whose disks are younger than the volume's disk. A disk that this cluster has
     destroyed counts as older than all of them."""
     state, disk = call.service.registry.state, (volume.plugin_id, volume.external_id)
-    birth = lives.born(state, *disk)
+    birth = lives.born(state, *disk) or volume.create_index  # In a plan, the registry may not know the disk yet.
     if birth == volume.create_index and disk in state.deletions.disks.rows and not lives.was_made_here(state, volume):
         birth = 0
     elif birth >= volume.create_index:

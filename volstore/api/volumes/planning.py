@@ -20,7 +20,7 @@ from volstore.api.lifecycle import registering as drivers
 from volstore.api.volumes import body, cas, hidden, registers
 from volstore.api.volumes.endpoints import DEREGISTER, REGISTER_VOLUMES
 from volstore.api.volumes.facts import REQUIRE_META, FactsByVolume
-from volstore.api.volumes.other_disks import TellingOfOtherDisks
+from volstore.api.volumes.other_disks import TellingOfOtherDisks, of_outdated_disk
 from volstore.core import room
 from volstore.core.acl.callers import WRITE_VOLUME, Rights
 from volstore.core.attachments.claiming import listed_refusal
@@ -69,7 +69,9 @@ class PlannedView(View, kw_only=True):
     `Secrets` and `MountFlags`, if they are given, whether they are the same as stored: same, differs or unknown.
     `Ignored` has the given values that the volume wouldn't take, and `Kept` names the blocks that weren't given and
     stay. `Bytes` is what the volume would add to its namespace's quota, and `Grows` says that its disk may be expanded.
-    `ModifyIndex` is 0 for a new volume, and serves as `cas` for the real request.
+    `ModifyIndex` is 0 for a new volume, and serves as `cas` for the real request. A new volume gets no secrets
+    from the other volumes of its disk, so if the body has none, `SecretsOf` names a registered or kept volume of that
+    disk that has some, as NAMESPACE/ID.
     """
 
     action: str = plans.UNKNOWN
@@ -85,6 +87,7 @@ class PlannedView(View, kw_only=True):
     modify_time: int = 0
     namespace: str
     reason: str = ""
+    secrets_of: str = ""
     status: int = 200
     warnings: list[str] = field(default_factory=list)
 
@@ -189,6 +192,17 @@ class _Planner:
         self._check(command, self._quota_refusal(command, given.namespace))
         if self._whole.if_exists:
             self._check(command, merging.check_merge(state, replace(command, if_exists=self._whole.if_exists)))
+        if stored is None and given.external_id and not (given.secrets or command.removes_secrets(given)):
+            view.secrets_of = self._holder_of_secrets(given)
+
+    def _holder_of_secrets(self, given: Volume) -> str:
+        """Name a volume of the same disk that has secrets. Only volumes that the caller may register count, because
+        only a register tells that a volume has secrets."""
+        kept = [row.volume for row in self._state.kept.on_disk(given.plugin_id, given.external_id)]
+        for other in (*kept, *self._state.sharing_disk(given, body.SHARING)):
+            if other.secrets and self._rights.acl.allows(WRITE_VOLUME, other.namespace):
+                return f"{other.namespace}/{other.id}"
+        return ""
 
     def _merge_refusal(self, command: RegisterVolumes | RegisterAndExpand) -> Refusal | None:
         state = self._state
@@ -222,6 +236,7 @@ class _Planner:
         row = merging.row_to_store(state, stored, command.volumes[0], command, as_nomad=False)
         if row.meta and not state.has(levels.LABELS):
             raise NotKnownToAll("volumes can have labels only once every server is upgraded")
+        registers.refuse_early_removals(state, command)
         given_facts = both.facts.get(key, {})
         before = facts_of(state, stored) if stored is not None else {}
         facts = before | {name: value for name, value in given_facts.items() if name in BY_NAME}
@@ -229,6 +244,7 @@ class _Planner:
             facts[FAILOVER.name] = command.failover[key]
         view.warnings = list(body.of(state, given, row, self._may_list, schedulable=True, existed=stored is not None))
         if stored is None:
+            view.warnings += of_outdated_disk(self._call, replace(row, create_index=state.index + 1))
             view.bytes = _bytes(row, facts) + _NEW_ROW
             return
         if hidden.may_know(self._call, given.namespace):

@@ -111,6 +111,14 @@ async def for_older_members[R: Registration](call: http.Call, command: R) -> R:
     return replace(command, volumes=tuple(volumes))
 
 
+def refuse_early_removals(state: State, command: Registration) -> None:
+    """Raise ApiError if the register removes a context or parameters, and older appliers would ignore that."""
+    for key, empty in () if state.has(levels.UNUSED_VOLUMES_CHANGE) else command.empty.items():
+        for name, mark in _REMOVALS.items():
+            if mark in empty and (stored := state.volume(*key)) is not None and getattr(stored, name):
+                raise NotKnownToAll(f"a volume's {name} can be removed only once every server is upgraded")
+
+
 def _with_mount_options(state: State, given: Volume) -> Volume:
     stored = state.volume(given.namespace, given.id)
     if given.mount_options is not None or stored is None or (options := stored.mount_options) is None:

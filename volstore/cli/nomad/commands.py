@@ -139,7 +139,7 @@ def _definitions(path: str) -> dict[Key, dict[str, Any]]:
     from volstore.cli.volumes.files import files_in, read_volumes
     from volstore.formats.hcl.volume_file import definition
 
-    files, _ = files_in([path])
+    files = files_in([path]).files
     return {key: definition(volume) for key, volume in read_volumes(files, "default")[0].items()}
 
 

@@ -72,10 +72,10 @@ def apply(
     if filter_ is not None and not prune:
         raise Failed("Error: --filter limits only what --prune deregisters, so it needs --prune")
     scope = scope_of(paths, _typed_namespace(client), filter_) if prune else None
-    files, unreadable = files_in(paths, may_be_empty=lambda folder: scope is not None and scope.may_be_empty(folder))
-    given, origins = read_volumes(files, client.connection.namespace)
+    found = files_in(paths, may_be_empty=lambda folder: scope is not None and scope.may_be_empty(folder))
+    given, origins = read_volumes(found.files, client.connection.namespace)
     with failing("planning"):
-        surplus = scope.surplus(client, given, unreadable) if scope else {}
+        surplus = scope.surplus(client, given, found) if scope else {}
         bodies = ({"Meta": {}} | body if scope and scope.has(key[0]) else body for key, body in given.items())
         batches, removals = plan(client, bodies), plan_removals(client, surplus)
     volumes = [*(planned for batch in batches for planned in batch), *removals]

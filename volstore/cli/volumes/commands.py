@@ -19,7 +19,7 @@ from volstore.cli_common.arguments import complete_volume, connected, output_opt
 from volstore.cli_common.paging import Paging, list_options
 from volstore.cli_common.short_ids import id_if_named
 from volstore.client import ClientError, HttpError, SyncClient, segment
-from volstore.client.exchange import CREATE_ONLY, keeping_secrets
+from volstore.client.exchange import CREATE_ONLY, against_losses
 
 _MOST_AT_ONCE = 1000
 """A server takes so many volumes in one request."""
@@ -218,7 +218,7 @@ def _register(client: SyncClient, namespace: str, volumes: list[dict[str, Any]],
     that too large. The path names the first volume, though the server would accept any of them there."""
     from volstore.formats.hcl import volume_file
 
-    parameters = ({"namespace": namespace} if namespace else {}) | keeping_secrets(volumes)
+    parameters = ({"namespace": namespace} if namespace else {}) | against_losses(volumes)
     path = f"/v1/volume/csi/{segment(volumes[0]['ID'])}"
     try:
         answer, _ = client.ask(

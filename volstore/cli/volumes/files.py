@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import stat
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ from volstore.cli_common.output import Failed, complain
 from volstore.common.text import printable
 
 SUFFIXES = (".hcl", ".json")
+YAML = (".yaml", ".yml")
 
 
 def read_volumes(files: Sequence[str], namespace: str) -> tuple[dict[Key, dict[str, Any]], dict[Key, str]]:
@@ -25,11 +27,13 @@ def read_volumes(files: Sequence[str], namespace: str) -> tuple[dict[Key, dict[s
     wrong: list[str] = []
     for text, name in (read_file(file, LARGEST_FILE_BYTES) for file in files):
         try:
-            volumes = parse(text, name).volumes
+            parsed = parse(text, name)
         except VolumeFileError as error:
             wrong.append(str(error))
             continue
-        for volume in volumes:
+        for warning in parsed.warnings:
+            complain(f"Warning: {warning}")
+        for volume in parsed.volumes:
             volume["Namespace"] = volume.get("Namespace") or namespace or "default"
             key = volume["Namespace"], volume["ID"]
             if not isinstance(key[0], str):
@@ -47,46 +51,51 @@ def read_volumes(files: Sequence[str], namespace: str) -> tuple[dict[Key, dict[s
     return found, origins
 
 
-def files_in(
-    paths: Sequence[str], *, may_be_empty: Callable[[Path], bool] = lambda folder: False
-) -> tuple[list[str], list[str]]:
-    """Expand folders to the files in them. Returns the files to read, and the entries that may hold volumes but can't
-    be read. Each skipped entry gets a warning. Raises Failed."""
-    files: list[str] = []
-    unreadable: list[str] = []
+@dataclass(slots=True)
+class Found:
+    """The `files` to read, the files that are `skipped` for their names, and the entries that may hold volumes but are
+    `unreadable`."""
+
+    files: list[str] = field(default_factory=list)
+    skipped: list[Path] = field(default_factory=list)
+    unreadable: list[Path] = field(default_factory=list)
+
+
+def files_in(paths: Sequence[str], *, may_be_empty: Callable[[Path], bool] = lambda folder: False) -> Found:
+    """Expand folders to the files in them. Each entry that is left out gets a warning. Raises Failed."""
+    found = Found()
     for path in paths:
         try:
-            found = [path] if path == "-" or not Path(path).is_dir() else list(_walk(Path(path), unreadable))
+            files = [path] if path == "-" or not Path(path).is_dir() else list(_walk(Path(path), found))
         except OSError as error:
             raise Failed(f"Failed to read {path}: {error.strerror}") from None
-        if not found and not may_be_empty(Path(path)):
+        if not files and not may_be_empty(Path(path)):
             raise Failed(f"Error: there are no .hcl or .json files in {path}")
-        files += found
-    return files, unreadable
+        found.files += files
+    return found
 
 
-def _walk(folder: Path, unreadable: list[str]) -> Iterator[str]:
+def _walk(folder: Path, found: Found) -> Iterator[str]:
     for entry in sorted(folder.iterdir()):
         try:
             if entry.name.startswith("."):
-                _skip(entry, "it is hidden")
+                _skip(entry, "it is hidden", found.skipped)
             elif entry.is_dir() and entry.is_symlink():
-                _skip(entry, "it is a link to a folder")
-                unreadable.append(str(entry))
+                _skip(entry, "it is a link to a folder", found.unreadable)
             elif entry.is_dir():
-                yield from _walk(entry, unreadable)
-            elif entry.suffix.lower() in (".yaml", ".yml"):
-                _skip(entry, "YAML is not read: use HCL or JSON")
+                yield from _walk(entry, found)
+            elif entry.suffix.lower() in YAML:
+                _skip(entry, "YAML is not read: use HCL or JSON", found.skipped)
             elif entry.suffix.lower() not in SUFFIXES:
-                _skip(entry, "its name doesn't end in .hcl or .json")
+                _skip(entry, "its name doesn't end in .hcl or .json", found.skipped)
             elif stat.S_ISREG(entry.stat().st_mode):
                 yield str(entry)
             else:
-                _skip(entry, "it is no regular file")
+                _skip(entry, "it is no regular file", found.skipped)
         except OSError as error:
-            _skip(entry, str(error.strerror))
-            unreadable.append(str(entry))
+            _skip(entry, str(error.strerror), found.unreadable)
 
 
-def _skip(entry: Path, why: str) -> None:
+def _skip(entry: Path, why: str, noted: list[Path]) -> None:
     complain(printable(f"Warning: skipped {entry}: {why}"))
+    noted.append(entry)

@@ -24,7 +24,7 @@ from volstore.cli_common.output import Failed, bytes_text, complain, echo, faili
 from volstore.cli_common.questions import confirm_if_typed
 from volstore.cli_common.short_ids import id_if_named
 from volstore.client import ClientError, HttpError, OperationFailed, SyncClient, segment
-from volstore.client.exchange import keeping_secrets
+from volstore.client.exchange import against_losses
 from volstore.common.text import command_line
 from volstore.common.units import format_duration, parse_duration
 
@@ -163,7 +163,7 @@ def _create(client: SyncClient, volumes: list[dict[str, Any]], node: str, *, det
     """Create the volumes. All operations are begun before the first is waited for, and a failure doesn't stop the
     others."""
     with failing("creating volume"):
-        parameters = {"node_id": id_if_named(client, node) if node else "", **keeping_secrets(volumes)}
+        parameters = {"node_id": id_if_named(client, node) if node else "", **against_losses(volumes)}
         answer = begin(client, "PUT", _path(volumes[0]["ID"], "/create"), parameters, {"Volumes": volumes})
     if detach and not follow(client, answer, detach=True):
         return

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -13,8 +14,7 @@ from typing import Any
 from volstore.cli.volumes.definitions import Key, each, read_volume
 from volstore.cli_common.output import Failed
 from volstore.client import HttpError, SyncClient
-from volstore.client.exchange import keeping_secrets
-from volstore.common.text import shortened
+from volstore.client.exchange import against_losses
 from volstore.formats.hcl.volume_file import FILE_NAMES, definition
 from volstore.http.json.reader import weight_at_most
 from volstore.protocol import plans
@@ -26,8 +26,8 @@ because an allocation's IDs count twice there, and so does a row with text beyon
 fit into a URL of 8 KiB."""
 _MOST_CHECKED = 100
 """A server asks the plugins about so many volumes at a time, so a larger request could outlast the client's wait."""
-_LONGEST_VALUE = 60
-"""A line that describes a change shows at most so many characters of a value."""
+_LONG_VALUE = 60
+"""A value is long if it has more characters than this."""
 _NAMES = FILE_NAMES | {"FSType": "fs_type", "MountFlags": "mount_flags"}
 _OF_DISKS = [fact.api_name for fact in FACTS if fact.of_disk]
 
@@ -70,13 +70,17 @@ Batch = list[Planned]
 
 
 def _in_words(change: dict[str, Any]) -> str:
-    """Describe a changed field. Of a long map, only the keys that differ are shown."""
+    """Describe a changed field. Of a long map or list, only the entries that differ are shown. Nothing else is cut,
+    because a reviewer must see what changes."""
     old, new = change["Old"], change["New"]
-    if isinstance(old, dict) and isinstance(new, dict):
-        same = {name for name, value in old.items() if new.get(name) == value}
-        if max(len(_text(old)), len(_text(new))) > _LONGEST_VALUE:
+    if max(len(_text(old)), len(_text(new))) > _LONG_VALUE:
+        if isinstance(old, dict) and isinstance(new, dict):
+            same = {name for name, value in old.items() if new.get(name) == value}
             old, new = ({name: value for name, value in side.items() if name not in same} for side in (old, new))
-    shown = ("nothing" if value is None else shortened(_text(value), _LONGEST_VALUE) for value in (old, new))
+        elif isinstance(old, list) and isinstance(new, list):
+            gone, added = [it for it in old if it not in new], [it for it in new if it not in old]
+            old, new = (gone, added) if gone or added else (old, new)
+    shown = ("nothing" if value is None else _text(value) for value in (old, new))
     return f"{_NAMES[change['Field']]} {' → '.join(shown)}"
 
 
@@ -105,7 +109,7 @@ def batches[T](
 def register_parameters(bodies: Sequence[Body]) -> dict[str, str]:
     """The parameters with which a batch is planned and registered."""
     removes = any(body.get(name) == {} for body in bodies for name in ("Context", "Parameters"))
-    return {"namespace": bodies[0]["Namespace"], "empty_removes": "true" * removes, **keeping_secrets(bodies)}
+    return {"namespace": bodies[0]["Namespace"], "empty_removes": "true" * removes, **against_losses(bodies)}
 
 
 def plan(client: SyncClient, bodies: Iterable[Body]) -> list[Batch]:
@@ -171,7 +175,7 @@ def _ask(client: SyncClient, bodies: Sequence[Body], parameters: dict[str, str])
 def _unreadable(body: Body, error: HttpError) -> Planned:
     answer = {"Action": plans.UNKNOWN, "Error": error.text, "Status": error.status, "Reason": error.reason}
     lists = {name: list[object]() for name in ("Changes", "Ignored", "Kept", "Warnings")}
-    rest = {"Bytes": 0, "Grows": False, "Hidden": {}, "ModifyIndex": 0, "ModifyTime": 0}
+    rest = {"Bytes": 0, "Grows": False, "Hidden": {}, "ModifyIndex": 0, "ModifyTime": 0, "SecretsOf": ""}
     return Planned(body, {"ID": body["ID"], "Namespace": body["Namespace"], **answer, **lists, **rest})
 
 
@@ -182,9 +186,17 @@ def _refuse(answer: dict[str, Any], text: str) -> None:
 
 def _judge(answer: dict[str, Any]) -> None:
     """Turn the answer about a register into one about an apply. An unchanged volume isn't sent, so nothing refuses it.
-    But a value that the register would ignore is an error, because the volume would never match its file."""
+    But a value that the register would ignore is an error, because the volume would never match its file. So is
+    a new volume without the secrets of its disk, because files often leave those out, as an export does."""
     if answer["Action"] == plans.NONE:
         answer |= {"Error": "", "Status": HTTPStatus.OK.value, "Reason": ""}
+    if holder := answer["SecretsOf"]:
+        cure = "write them into its file, or write secrets {} to do without"
+        if holder == f"{answer['Namespace']}/{answer['ID']}":
+            restore = f"volstore volume restore --namespace={answer['Namespace']} -- {shlex.quote(answer['ID'])}"
+            _refuse(answer, f"it was removed with secrets, which its file lacks: {cure}, or first run: {restore}")
+        else:
+            _refuse(answer, f"{holder} has secrets for its disk, which a new volume doesn't get: {cure}")
     for ignored in answer["Ignored"]:
         if ignored["Field"] == "Capacity":
             cure = "take capacity out of its file, and use capacity_min"

@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+import os
+import subprocess
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from volstore.cli.volumes.definitions import Key
-from volstore.cli.volumes.files import SUFFIXES
+from volstore.cli.volumes.files import SUFFIXES, YAML, Found
+from volstore.cli_common.arguments import LARGEST_FILE_BYTES, read_file
 from volstore.cli_common.output import Failed
 from volstore.cli_common.paging import listed
 from volstore.client import SyncClient, segment
 from volstore.common.text import printable
+from volstore.formats.hcl.volume_file import VolumeFileError, parse
 
 EVERY = "*"
+_SPARSE, _SUBMODULE = "S", "160000"
+"""`git ls-files` gives this status to a file outside a sparse checkout, and this mode to a submodule."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,23 +39,38 @@ class Scope:
             folder.resolve().name == self.namespace or _has_folder(folder, self.namespace)
         )
 
-    def surplus(self, client: SyncClient, given: Collection[Key], unreadable: Sequence[str]) -> dict[Key, int]:
+    def surplus(self, client: SyncClient, given: Collection[Key], found: Found) -> dict[Key, int]:
         """Return the ModifyIndex of each volume to remove. Raises ClientError and Failed."""
         if self.namespace != EVERY and all(key[0] != self.namespace for key in given):
             client.get(f"/v1/namespace/{segment(self.namespace)}")  # A misspelt namespace would be listed as empty.
         rows = listed(client, "/v1/volumes", type="csi", namespace=self.namespace, filter=self.filter)
-        found = {key: row["ModifyIndex"] for row in rows if (key := (row["Namespace"], row["ID"])) not in given}
-        if found and unreadable:
-            raise Failed(f"Nothing was changed: --prune could deregister the volumes of {printable(unreadable[0])}")
-        for namespace in sorted({key[0] for key in found}):
-            if (forgotten := self._forgotten_folder(namespace, given)) is not None:
-                raise Failed(
-                    printable(
-                        f"Nothing was changed: --prune would deregister volumes of namespace {namespace}, but its "
-                        f"folder {forgotten} was given only in part or not at all. Give that whole folder"
-                    )
+        surplus = {key: row["ModifyIndex"] for row in rows if (key := (row["Namespace"], row["ID"])) not in given}
+        if surplus and (slip := next(self._slips(surplus, given, found), None)):
+            raise Failed(printable(f"Nothing was changed: {slip}"))
+        return surplus
+
+    def _slips(self, surplus: Collection[Key], given: Collection[Key], found: Found) -> Iterator[str]:
+        """Yield the reasons to think that the `surplus` volumes do have files, which weren't read."""
+        for entry in found.unreadable:
+            yield f"--prune could deregister the volumes of {entry}"
+        for folder in self.folders:
+            for entry in _not_checked_out(folder):
+                yield (
+                    f"git hasn't checked out {entry}, so --prune could deregister its volumes. Check out the whole "
+                    "folder with its submodules, or give only a namespace that is complete, and its folder"
                 )
-        return found
+        for file in found.skipped:
+            for key in _held_by(file, surplus):
+                yield (
+                    f"--prune would deregister {'/'.join(key)}, which is in the skipped file {file}. To keep the "
+                    "volume, make that a visible .hcl or .json file; to prune the volume, delete the file"
+                )
+        for namespace in sorted({key[0] for key in surplus}):
+            if (forgotten := self._forgotten_folder(namespace, given)) is not None:
+                yield (
+                    f"--prune would deregister volumes of namespace {namespace}, but its folder {forgotten} was given "
+                    "only in part or not at all. Give that whole folder"
+                )
 
     def _forgotten_folder(self, namespace: str, given: Collection[Key]) -> Path | None:
         """Find the namespace's folder, as `volume export` names it, above or beside the given folders. With a filter, a
@@ -65,6 +86,35 @@ class Scope:
             ):
                 return own
         return None
+
+
+def _held_by(file: Path, keys: Collection[Key]) -> list[Key]:
+    """Return those of these volumes that a skipped file describes. A YAML file is judged by its name."""
+    if file.suffix.lower() in YAML:
+        return [key for key in keys if key[1] == file.stem]
+    try:
+        volumes = parse(*read_file(str(file), LARGEST_FILE_BYTES)).volumes if file.is_file() else []
+    except Failed, VolumeFileError:  # Most skipped files are no volume files.
+        return []
+    namespaces = {volume["ID"]: volume.get("Namespace") for volume in volumes}
+    return [key for key in keys if key[1] in namespaces and namespaces[key[1]] in (None, "", key[0])]
+
+
+def _not_checked_out(folder: Path) -> Iterator[Path]:
+    """Yield the volume files that a sparse checkout has left out of the folder, and the submodules that are empty."""
+    command = ["git", "-C", str(folder), "ls-files", "-z", "-t", "--stage"]
+    try:
+        index = subprocess.run(command, capture_output=True, check=False).stdout  # It is empty outside a repository.
+    except FileNotFoundError:
+        return
+    for line in os.fsdecode(index).split("\0")[:-1]:
+        about, _, name = line.partition("\t")
+        (status, mode, *_), entry = about.split(), folder / name
+        if mode == _SUBMODULE:
+            if not any(entry.glob("*")):
+                yield entry
+        elif status == _SPARSE and entry.suffix.lower() in SUFFIXES and not entry.exists():
+            yield entry
 
 
 def _has_folder(parent: Path, name: str) -> bool:
