@@ -70,9 +70,9 @@ async def _measure(count: int) -> dict[str, float]:
     await until(lambda: registry.events.streams == count, what="all streams")
     gc.collect()
     kib_each = (_resident() - before) / count / 1024
-    row = volume("v", namespace="default", plugin_id="plugin-id1")
     seconds, processor = [], []
     for number in range(1, EVENTS + 1):
+        row = volume("v", namespace="default", plugin_id="plugin-id1", context={"number": str(number)})
         started, used = time.perf_counter(), time.process_time()
         registry.apply(RegisterVolumes((row,)))
         await until(partial(_told, listeners, number), what="all listeners are told")
