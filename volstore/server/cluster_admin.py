@@ -46,6 +46,8 @@ from volstore.server.retention import Retention
 
 _RETRY_AFTER = 1.0
 _LEARN_SECONDS = 5.0
+_HEALTH_SECONDS = 60.0
+"""A member that has just started answers about its health only when it has sorted all its volumes."""
 _ADD_SECONDS = 40.0
 """The time limit of a request to be added. It is longer than a member waits for the new server to catch up."""
 
@@ -106,7 +108,13 @@ async def check_safeguards(config: AgentConfig, members: MembersClient) -> None:
     lacks any. If no member can be asked, the server joins, and health reports any difference afterwards."""
     for address in config.join:
         try:
-            answer = await members.ask(address, "/v1/operator/health", headers=_headers(), seconds=_LEARN_SECONDS)
+            answer = await members.ask(
+                address,
+                "/v1/operator/health",
+                headers=_headers(),
+                seconds=_HEALTH_SECONDS,
+                connect_seconds=_LEARN_SECONDS,
+            )
             if answer.status != 200:
                 continue
             why_not = why_not_join(config, os.environ, json.loads(answer.body))
