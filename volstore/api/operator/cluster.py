@@ -7,6 +7,7 @@ import asyncio
 import os
 import time
 from collections.abc import AsyncIterator, Callable, Iterable
+from itertools import chain
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -373,17 +374,34 @@ async def _in_slices(families: Iterable[Metric]) -> AsyncIterator[Metric]:
             until = time.perf_counter() + http.SLICE
 
 
-def metrics_route(families: Callable[[], Iterable[Metric]]) -> http.Route:
+_Families = Callable[[], Iterable[Metric]]
+_CENSUS_SECONDS = 3.0
+
+
+async def _available(registry: http.Registry, own: _Families, checked: _Families) -> Iterable[Metric]:
+    """Leave the `checked` metrics out while the census takes long. Prometheus gives a scrape up after 10 seconds. After
+    a restore that would happen at all servers at once, and raise the alert that the cluster has no leader."""
+    try:
+        async with asyncio.timeout(_CENSUS_SECONDS):
+            await catch_up(registry)
+    except TimeoutError:
+        return own()
+    return chain(own(), checked())
+
+
+def metrics_route(own: _Families, checked: _Families = tuple) -> http.Route:
+    """`checked` makes the metrics that need the census of volumes, and `own` makes all others."""
+
     async def reply(call: http.Call) -> http.Reply:
         kind = call.query.text("format")
         await call.wait_for_slice()
-        await catch_up(call.service.registry)
+        families = await _available(call.service.registry, own, checked)
         if kind == "prometheus" or (not kind and _is_scraper(call.origin.headers.get("Accept", ""))):
-            text = b"".join([as_text([family]) async for family in _in_slices(families())])
+            text = b"".join([as_text([family]) async for family in _in_slices(families)])
             return http.Reply(content=text, headers={"Content-Type": CONTENT_TYPE_LATEST})
         if kind:
             raise ApiError(400, f'Invalid format: "{http.printable(kind, 32)}"; expected prometheus, or none for JSON')
-        found = [family async for family in _in_slices(families())]
+        found = [family async for family in _in_slices(families)]
         return http.Reply(json=http.Json(encode(as_json(found, time.time()))))
 
     endpoint = http.Admin(
