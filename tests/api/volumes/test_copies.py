@@ -7,6 +7,7 @@ from tests.api.helpers import READS
 from tests.core.replicas import troubles
 from tests.core.replicas.cluster import shown
 from tests.http.guarded import MANAGEMENT, client, served, with_token
+from volstore.api.volumes import overview
 
 PATH = "/v1/volume/csi/v"
 
@@ -47,3 +48,11 @@ async def test_a_repeated_request_replaces_the_copy_once(api):
     for _ in range(2):
         assert (await api.do("PUT", f"{PATH}/replace-copy", json={"Node": "b"}, headers=headers))[0] == 200
         assert shown(api.registry) == "a:current* c:behind"
+
+
+@pytest.mark.parametrize("trouble", [troubles.split_brain, troubles.only_the_older_copy])
+def test_a_stuck_volume_is_among_those_that_a_search_looks_at(trouble):
+    state = trouble().state
+    (volume,) = state.oldest_volumes()
+    assert overview.why_stuck(state, volume)
+    assert overview.maybe_stuck(state) == {(volume.namespace, volume.id)}

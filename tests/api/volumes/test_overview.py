@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from volstore.api.volumes import search
 from volstore.core.lifecycle.rows import Disk
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.protocol.volume_users import HOLD_SUFFIX
@@ -118,3 +119,15 @@ async def test_a_search_filters_by_class_and_by_trouble(api):
         "local": "node-2, which has its disk, is down",
     }
     assert (await api.get("/v1/volumes/find?trouble=any"))[0] == 400
+
+
+async def test_a_search_for_trouble_asks_only_the_volumes_that_can_have_it(api, monkeypatch):
+    await held(api)
+    await api.register("idle", ExternalID="disk-2")
+    assert api.registry.apply(SetNodeStatus("node-1", "down")).status == 200
+    asked = []
+    monkeypatch.setattr(search, "why_stuck", lambda state, volume: asked.append(volume.id))
+    monkeypatch.setattr(search, "usage_of", lambda state, board, volume: asked.append(volume.id))
+    for trouble in ("stuck", "full"):
+        await read(api, f"/v1/volumes/find?trouble={trouble}")
+    assert asked == ["db"]  # A scheduler's claim has no attachment, and so no usage.

@@ -37,6 +37,7 @@ def test_every_server_has_what_the_plugin_says_and_a_call_that_hangs_holds_up_no
         total = fleet.ask("GET", "/v1/volumes/usage", namespace="*")
         assert (total["Measured"], total["NearlyFull"], total["Fullest"][0]["ID"]) == (1, 1, "db1")
         assert 2 * MIB <= total["UsedBytes"] < 3 * MIB
+        assert [row["ID"] for row in fleet.ask("GET", "/v1/volumes/find", trouble="full")["Volumes"]] == ["db1"]
         client = SyncClient(Connection(fleet.servers[0].url))
         assert (client.usage("db1").total_bytes, client.usage("hung")) == (MIB, None)
         assert "2.0 MiB of 1.0 MiB" in host.run("mounts")[1]

@@ -34,6 +34,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.usage.board import Board, Usage
 from volstore.core.usage.storage_board import StorageBoard
+from volstore.core.volumes.census import Sorting
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import absence, holder_words, host_name, users_behind
@@ -201,6 +202,32 @@ def why_stuck(state: State, volume: Volume) -> str:
     if home is not None and home.status == "down":
         return f"{host_name(state, home.id)}, which has its disk, {absence(state, home.id)}"
     return next((f"it doesn't leave {host_name(state, row.node_id)}" for row in attachments if is_stuck(row)), "")
+
+
+def _maker(state: State, volume: Volume) -> str | None:
+    disk = state.lifecycle.disk_of(volume)
+    return disk.home if disk is not None and disk.home and volume.topologies else None
+
+
+_BY_MAKER = Sorting(_maker, lambda state: bool(state.lifecycle.disks))
+
+
+def attached(state: State) -> set[Key]:
+    """Return the volumes that are on a node, or on their way. Only these can have a `usage_of`."""
+    return {key for row in state.attachments.rows for key in row.volumes}
+
+
+def maybe_stuck(state: State) -> set[Key]:
+    """Return some volumes, among which are all that have a reason in `why_stuck`. This reads the census."""
+    keys, made_by = attached(state), _BY_MAKER.groups(state)
+    for disk in state.replicas.rows:
+        keys.update(state.keys_on_disk(*disk))
+    for node in state.nodes():
+        if node.status == "down":
+            keys.update(
+                made_by.get(node.id, ()), ((row.namespace, row.id) for row in state.volumes_claimed_on(node.id))
+            )
+    return keys
 
 
 def _has_no_usable_copy(state: State, volume: Volume) -> bool:

@@ -11,23 +11,32 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import cache, lru_cache, partial
-from itertools import compress
+from itertools import batched, compress
 from operator import itemgetter
 from typing import Any
 
 from msgspec import Struct
 
+from volstore.api.common.paging import in_order, itself
 from volstore.api.common.schemas import NODE_ID, PLUGIN_ID
 from volstore.api.common.views import View, encode
-from volstore.api.volumes.catalog import Block, TimeSlice, VolumeCatalog, in_blocks, labels_of, searched_text
+from volstore.api.health.catching_up import catch_up
+from volstore.api.volumes.catalog import BLOCK, Block, TimeSlice, VolumeCatalog, in_blocks, labels_of, searched_text
 from volstore.api.volumes.lists import Page, rows_of_one_moment
-from volstore.api.volumes.overview import OverviewView, class_of, overview_of, usage_of, why_stuck
+from volstore.api.volumes.overview import (
+    OverviewView,
+    attached,
+    class_of,
+    maybe_stuck,
+    overview_of,
+    usage_of,
+    why_stuck,
+)
 from volstore.core import safety
 from volstore.core.nodes.rows import Plugin, shows_controller
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
-from volstore.core.usage.board import Board
-from volstore.core.usage.storage_board import StorageBoard
+from volstore.core.volumes.census import rows
 from volstore.core.volumes.queries import VolumeQuery, claimed_nodes
 from volstore.core.volumes.rows import Capability, Volume, dates, shown_modes
 from volstore.http import toolkit as http
@@ -277,9 +286,9 @@ class FindVolumes:
     """The query of a search. It implements `Query`."""
 
     def __init__(
-        self, wanted: Wanted, caller: http.HttpCaller, catalog: VolumeCatalog, board: Board, stored: StorageBoard
+        self, wanted: Wanted, caller: http.HttpCaller, catalog: VolumeCatalog, registry: http.Registry
     ) -> None:
-        self._board, self._stored = board, stored
+        self._registry, self._board, self._stored = registry, registry.usage, registry.storage
         self._catalog = catalog
         self._wanted = wanted
         self._caller = caller
@@ -343,8 +352,8 @@ class FindVolumes:
         return wanted.trouble != STUCK or bool(why_stuck(state, volume))
 
     async def _candidates(self, state: State, time_slice: TimeSlice) -> AbstractAsyncContextManager[list[Block]]:
-        """Return the volumes to search. If an allocation, a disk or a node is wanted, the tables' indexes give its
-        volumes. Otherwise these are all volumes."""
+        """Return the volumes to search. If an allocation, a disk, a node or a trouble is wanted, indexes give
+        its volumes. Otherwise these are all volumes."""
         query, allocation_id = self._wanted.query, self._wanted.allocation_id
         disk = self._wanted.external_id
         if allocation_id:
@@ -357,6 +366,14 @@ class FindVolumes:
         if query.node_id:
             volumes, _, _ = await rows_of_one_moment(state, Page(query))
             return nullcontext(in_blocks(volumes))
+        if self._wanted.trouble:
+            await catch_up(self._registry)
+            keys = (maybe_stuck if self._wanted.trouble == STUCK else attached)(self._registry.state)
+            blocks, in_namespace = [], [key for key in keys if query.namespace in (None, key[0])]
+            for some in batched(await in_order(in_namespace, itself), BLOCK, strict=False):
+                blocks += in_blocks(rows(state, some))
+                await time_slice.share()
+            return nullcontext(blocks)
         return self._catalog.blocks(state, time_slice)
 
 
@@ -446,8 +463,7 @@ def _find(call: http.Call) -> FindVolumes:
         ),
         call.caller,
         call.service.caches.of(VolumeCatalog),
-        call.service.registry.usage,
-        call.service.registry.storage,
+        call.service.registry,
     )
 
 
