@@ -26,6 +26,9 @@ OF_HOST = ""
 because `volstore/api/health/dead_hosts.py` does."""
 REST = "*"
 """This is the subject of an entry that stands for all those problems of its kind that aren't listed singly."""
+MOST_WORDED = 100
+"""Of a kind that can strike all volumes at once, only so many problems get an entry of their own. So do those that a
+notification has named, because the next notification would otherwise say that they have ended."""
 NAMED = 3
 """An entry for many volumes names so many of them."""
 

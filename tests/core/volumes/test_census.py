@@ -1,7 +1,9 @@
 """The census and the ledgers agree with a plain walk through all volumes, and health reads only what has changed."""
 
+import asyncio
 from collections import Counter, defaultdict
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -19,9 +21,11 @@ from volstore.api.health.report import health_view
 from volstore.api.volumes import backed_up
 from volstore.core.attachments import unreachable
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
+from volstore.core.notify.rows import WEBHOOK, Told
 from volstore.core.problem import REST
 from volstore.core.safety import has_recent_backup
 from volstore.core.usage import ledgers, storages
+from volstore.core.usage import problems as storage_problems
 from volstore.core.usage.board import Board
 from volstore.core.usage.storage_board import SPACE, Contents, Limit, Report, StorageBoard
 from volstore.core.volume_backups import catalogue, notices
@@ -86,7 +90,8 @@ def compare_ledgers(state, board):
                 assert taken == (sum(filter(None, sizes)), len(sizes), sizes.count(None)), "a ledger is wrong"
     homes = storages.Homes(state, found)
     gone = list(storages.without_disks(state, homes, state.volumes(VolumeQuery())))
-    assert list(storages.without_disks(state, homes, ledgers.unlisted(state, found))) == gone, "a ledger is wrong"
+    number, keys = ledgers.gone(state, found)
+    assert (number, list(keys)) == (len(gone), [(row.namespace, row.id) for row, _ in gone]), "a ledger is wrong"
     return Counter({"disk-gone": len(gone)})
 
 
@@ -232,6 +237,50 @@ def test_many_overdue_backups_are_counted_and_the_first_are_named(monkeypatch):
         assert sum(one.number for one in checks.of_cluster(look) if one.kind == kind) == len(named)
 
 
+def test_a_failed_backup_that_the_owner_was_told_of_stays_named_until_it_ends(monkeypatch):
+    monkeypatch.setattr(backup_problems, "MOST_WORDED", 2)
+    site = Site(agents=True)
+    site.fill(12)
+    state, table = site.state, site.state.volume_backups.plans
+    *others, last = sorted(table, key=lambda plan: (plan.namespace, plan.volume_id))
+    table.put(replace(last, error="the target is away"))
+    (told,) = backup_problems.of_all(state, state.stamp)
+    state.notifications.told.put(Told(WEBHOOK, state.index, {told.id: told.text}))
+    for plan in others:
+        table.put(replace(plan, error="the target is away"))
+    for days in (0, 3):
+        found = list(backup_problems.of_all(state, state.stamp + days * 86_400 * SECOND))
+        assert told.id in {one.id for one in found}
+        assert (len(found), sum(one.number for one in found)) == (4, len(others) + 1)
+    table.put(last)
+    found = list(backup_problems.of_all(state, state.stamp))
+    assert (told.id in {one.id for one in found}, sum(one.number for one in found)) == (False, len(others))
+
+
+def test_many_backups_that_become_overdue_in_one_minute_are_not_worded_singly(monkeypatch):
+    monkeypatch.setattr(backup_problems, "MOST_WORDED", 2)
+    site = Site(agents=True)
+    site.fill(12)
+    plans = list(site.state.volume_backups.plans)
+    _, date = backup_problems.overdue_at(plans[0])
+    assert len(list(backup_problems.of_all(site.state, date + 1))) <= 3
+    assert sum(one.number for one in backup_problems.of_all(site.state, date + 60 * SECOND)) == len(plans) > 3
+
+
+def test_many_lost_disks_are_counted_and_the_first_and_the_told_are_named(monkeypatch):
+    monkeypatch.setattr(storage_problems, "MOST_WORDED", 2)
+    machine, board = machine_with_plugin(), StorageBoard(b"")
+    machine.register(*(volume(id, external_id=id) for id in "abcdef"))
+    state = machine.state
+    board.tell(("p", "n1"), Report("/srv", "1f", contents=Contents({}, {}, state.index)), 0)
+    state.notifications.told.put(Told(WEBHOOK, state.index, {"disk-gone/default/e": "it has lost its data"}))
+    found = storage_problems.of_storages(state, storages.storages(board, state, 0), lambda namespace: True)
+    assert [(one.id, one.number) for one in found] == [
+        *((f"disk-gone/default/{id}", 1) for id in "abe"),
+        ("disk-gone/*", 3),
+    ]
+
+
 def with_volumes(number):
     registry = InProcessRegistry()
     registry.fsm.state = Site(agents=False).state
@@ -239,11 +288,45 @@ def with_volumes(number):
     return registry
 
 
-async def test_catching_up_lets_other_tasks_run_after_each_slice(monkeypatch):
-    monkeypatch.setattr(census, "AT_ONCE", 2)
-    monkeypatch.setattr(catching_up.http, "SLICE", -1)
+async def test_catching_up_lets_other_tasks_run_after_each_slice(clock):
     registry = with_volumes(20)
     assert len(list(catching_up.catch_up(registry).__await__())) >= 10
+    assert not census.step(registry.state)
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    """A clock on which each step of the census takes a slice and a half."""
+    clock, step = SimpleNamespace(now=0.0, monotonic=lambda: 0.0), ledgers.step
+    clock.perf_counter = lambda: clock.now
+
+    def slow_step(*arguments):
+        clock.now += 1.5 * catching_up.http.SLICE
+        return step(*arguments)
+
+    monkeypatch.setattr(catching_up, "time", clock)
+    monkeypatch.setattr(ledgers, "step", slow_step)
+    monkeypatch.setattr(census, "AT_ONCE", 2)
+    return clock
+
+
+async def test_catching_up_ends_although_each_pass_of_the_loop_brings_writes(clock):
+    registry = with_volumes(20)
+    waiting = asyncio.create_task(catching_up.catch_up(registry))
+    for number in range(20, 220, 4):
+        registry.apply(RegisterVolumes(tuple(drawn(n)[0] for n in range(number, number + 4))))
+        clock.now += 0.015
+        await asyncio.sleep(0)
+    assert waiting.done()
+
+
+async def test_many_requests_that_wait_for_the_census_take_one_slice_together(clock):
+    registry = with_volumes(100)
+    waiting = [asyncio.create_task(catching_up.catch_up(registry)) for _ in range(10)]
+    await asyncio.sleep(0)
+    assert clock.now < 2 * catching_up.http.SLICE
+    waiting.pop(0).cancel()
+    await asyncio.gather(*waiting)
     assert not census.step(registry.state)
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from weakref import WeakKeyDictionary
 
 import structlog
 
@@ -18,21 +19,34 @@ from volstore.http import toolkit as http
 EVERY = 1.0
 """A server catches up at this interval, in seconds, so that a request finds little left to do."""
 _AFTER_A_FAULT = 60.0
+_LONGEST_SLICE = 0.01
 
 _log = structlog.get_logger("volstore.health")
+_locks: WeakKeyDictionary[http.Registry, asyncio.Lock] = WeakKeyDictionary()
 
 
 async def catch_up(registry: http.Registry) -> None:
-    """Return when no work is due. Nothing is awaited after the last step, so the caller finds none either."""
-    while True:
-        state, until = registry.state, time.perf_counter() + http.SLICE
-        found = storages(registry.storage, state, time.monotonic())
-        while is_due := ledgers.step(state, found):
-            if time.perf_counter() > until:
-                break
-        if not is_due:
-            return
-        await asyncio.sleep(0)
+    """Return when no work is due. Nothing is awaited after the last step, so the caller finds none either.
+
+    Only one caller works at a time, because the slices of many would add up in each pass of the event loop. A slice
+    lasts as long as the other tasks have just taken, so that a stream of writes can't outrun the sorting.
+    """
+    async with _locks.setdefault(registry, asyncio.Lock()):
+        seconds = http.SLICE
+        while _work(registry, seconds):
+            paused = time.perf_counter()
+            await asyncio.sleep(0)
+            seconds = min(max(time.perf_counter() - paused, http.SLICE), _LONGEST_SLICE)
+
+
+def _work(registry: http.Registry, seconds: float) -> bool:
+    """Work for about so long, and return whether more may be due."""
+    state = registry.state
+    found, until = storages(registry.storage, state, time.monotonic()), time.perf_counter() + seconds
+    while ledgers.step(state, found):
+        if time.perf_counter() > until:
+            return True
+    return False
 
 
 async def try_to_catch_up(registry: http.Registry) -> bool:

@@ -59,6 +59,11 @@ class Notifications:
     def in_use(self) -> Receivers:
         return Receivers() if self.receivers.inherited else self.receivers
 
+    def told_volumes(self, kind: str) -> set[tuple[str, str]]:
+        """Return the namespace and ID of each volume whose problem of this kind was reported and hasn't ended."""
+        ids = (id.split("/", 2) for row in self.told for id in row.problems)
+        return {(parts[1], parts[2]) for parts in ids if len(parts) == 3 and parts[0] == kind}
+
     def after_restore(self, backup: Notifications) -> Notifications:
         """Return the tables that this cluster has once it has restored `backup`: its own, and the backup's URLs only
         if notifications were never set up here."""

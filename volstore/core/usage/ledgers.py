@@ -6,12 +6,14 @@ that a new report or a command has changed. Nothing here is replicated.
 
 from __future__ import annotations
 
+import heapq
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
 from volstore.core.attachments.unreachable import PLACES, Place, Placed, place_of
+from volstore.core.lifecycle import guards
 from volstore.core.state import State
 from volstore.core.usage import storages
 from volstore.core.usage.storage_board import Contents, Items
@@ -81,8 +83,9 @@ class Ledgers:
         self._moved: list[Placed] = []
         """The volumes of these groups have another storage, and are still to be checked."""
         self._level = state.level
-        self.unlisted: set[Key] = set()
-        """The volumes whose disks aren't in the list of their storage. Such a disk is gone, or newer than the list."""
+        self.unlisted = census.Groups()
+        """The volumes whose disks aren't in the list of their storage. A group's name is the storage's key, and whether
+        the disks are older than the list, and so gone."""
 
     def taken(self, storage: Storage, use: str, is_visible: Callable[[str], bool]) -> Taken:
         """Sum up one use of the storage, over the namespaces that are visible."""
@@ -112,6 +115,8 @@ class Ledgers:
             ledger = self._ledgers.get(key) or self._ledgers.setdefault(key, _Ledger(key[0]))
             if ledger.contents is not contents:
                 ledger.contents = contents
+                for is_older in (False, True):
+                    self._changed.volumes.update(self.unlisted.groups.get((key, is_older), ()))
                 ledger.snapshots.follow(contents.snapshots)
                 self._changed.disks.update((key[0], id) for id in ledger.disks.follow(contents.disks))
                 return True
@@ -146,15 +151,15 @@ class Ledgers:
             return True
         for key in census.taken(self._changed.volumes) or self._walks.next_keys(state):
             volume = state.volume(*key)
-            if volume is not None and self._is_unlisted(volume):
-                self.unlisted.add(key)
-            else:
-                self.unlisted.discard(key)
+            self.unlisted.put(key, None if volume is None else self._lack_of(state, volume))
         return True
 
-    def _is_unlisted(self, volume: Volume) -> bool:
-        ledger = self._ledgers.get(self._homes.get((volume.plugin_id, place_of(volume)), _FORGOTTEN))
-        return ledger is not None and bool(volume.external_id) and volume.external_id not in ledger.contents.disks
+    def _lack_of(self, state: State, volume: Volume) -> tuple[StorageKey, bool] | None:
+        home = self._homes.get((volume.plugin_id, place_of(volume)), _FORGOTTEN)
+        ledger = self._ledgers.get(home)
+        if ledger is None or not volume.external_id or volume.external_id in ledger.contents.disks:
+            return None
+        return home, storages.is_older(state, volume, ledger.contents)
 
     def _follow_homes(self, state: State, found: Sequence[Storage]) -> bool:
         """Find the storage of each place, and check the volumes of those places again whose storage has changed."""
@@ -191,9 +196,17 @@ def _current(state: State, found: Sequence[Storage]) -> Ledgers:
     return _ledgers[state]
 
 
-def unlisted(state: State, found: Sequence[Storage]) -> list[Volume]:
-    """Return the volumes whose disks aren't in their storage's list, by namespace and ID. `found` has all storages."""
-    return census.rows(state, sorted(_current(state, found).unlisted)) if found else []
+def gone(state: State, found: Sequence[Storage]) -> tuple[int, Iterator[Key]]:
+    """Return how many volumes `storages.without_disks` would find among all, and their keys in order. `found` has all
+    storages. Read the keys before the state changes again."""
+    if not found:
+        return 0, iter(())
+    unlisted = _current(state, found).unlisted
+    names = {(storage.key, True) for storage in found if storage.current_contents is not None} & unlisted.groups.keys()
+    disks = {(row.plugin_id, row.external_id) for row in state.lifecycle.operations} if names else set()
+    on_barred = (key for disk in disks if guards.barred(state, *disk) for key in state.keys_on_disk(*disk))
+    barred, groups = {key for key in on_barred if unlisted.of(key) in names}, [unlisted.groups[name] for name in names]
+    return sum(map(len, groups)) - len(barred), (key for key in heapq.merge(*groups) if key not in barred)
 
 
 def taken(state: State, found: Sequence[Storage], is_visible: Callable[[str], bool]) -> list[dict[str, Taken]]:

@@ -8,19 +8,21 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
 
 from volstore.common.text import bytes_text, command_line
 from volstore.core.facts.values import advice
 from volstore.core.lifecycle.disks import lives
 from volstore.core.lifecycle.rows import VolumeSnapshot, newest_sound
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
-from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare
+from volstore.core.problem import IN_TEXT, MOST_WORDED, NOTICE, PROBLEM, REST, Problem, declare
 from volstore.core.schedules.rows import OFF
 from volstore.core.schedules.running import NEWEST_KEPT
 from volstore.core.state import State
 from volstore.core.usage import ledgers, storages
 from volstore.core.usage.storage_board import FULL, GROUP_METADATA, INODES, NEARLY_FULL, POOL_METADATA, SPACE, Limit
 from volstore.core.volume_backups import catalogue
+from volstore.core.volumes import census
 from volstore.core.volumes.rows import Volume
 from volstore.core.wording import node_name
 
@@ -46,22 +48,25 @@ def of_storages(state: State, found: Sequence[storages.Storage], may_read: Calla
     for storage in found:
         yield from _faults(state, storage)
         yield from _fullness(state, storage, may_read)
-    for volume, storage in _without_disks(state, found):
+    number, keys = ledgers.gone(state, found)
+    if not number:
+        return
+    named = census.rows(state, sorted({*islice(keys, MOST_WORDED), *state.notifications.told_volumes(DISK_GONE)}))
+    for volume, storage in storages.without_disks(state, storages.Homes(state, found), named):
+        number -= 1
         if may_read(volume.namespace):
             yield _disk_gone(state, volume, storage)
         else:
             text = f"{_title(state, storage)} has lost the data of a volume that your token may not read"
             yield Problem(DISK_GONE, text, storage.node_id, storage.plugin_id)
+    if number:
+        yield Problem(DISK_GONE, f"{number} more volumes have lost their data", subject=REST, number=number)
 
 
 def count_faults(state: State, found: Sequence[storages.Storage]) -> int:
     """Count the faults of storages, and the volumes whose disks are gone."""
     faults = [problem for storage in found for problem in _faults(state, storage) if problem.kind == STORAGE_FAULT]
-    return len(faults) + len(_without_disks(state, found))
-
-
-def _without_disks(state: State, found: Sequence[storages.Storage]) -> list[tuple[Volume, storages.Storage]]:
-    return list(storages.without_disks(state, storages.Homes(state, found), ledgers.unlisted(state, found)))
+    return len(faults) + ledgers.gone(state, found)[0]
 
 
 def of_volumes_storage(state: State, found: Sequence[storages.Storage], volume: Volume) -> Iterator[Problem]:

@@ -73,8 +73,11 @@ class Storage(NamedTuple):
     @property
     def contents(self) -> Contents | None:
         """The newest list of disks and snapshots. It is outdated only if no current report has a list."""
-        current_first = sorted(self.said, key=lambda said: not said.is_current)
-        return next((said.report.contents for said in current_first if said.report.contents is not None), None)
+        return self.current_contents or next(filter(None, (said.report.contents for said in self.said)), None)
+
+    @property
+    def current_contents(self) -> Contents | None:
+        return next(filter(None, (said.report.contents for said in self.said if said.is_current)), None)
 
 
 def _instance(state: State, plugin_id: str, node_id: str) -> Fingerprint | None:
@@ -194,11 +197,13 @@ def without_disks(state: State, homes: Homes, volumes: Iterable[Volume]) -> Iter
     the list began, and a disk that is being deleted is meant to go. A volume without an external ID names no disk."""
     for volume in volumes:
         storage = homes.of(volume) if volume.external_id else None
-        lists = (said.report.contents for said in storage.said if said.is_current) if storage is not None else ()
-        contents = next(filter(None, lists), None)
+        contents = storage.current_contents if storage is not None else None
         if storage is None or contents is None or volume.external_id in contents.disks:
             continue
-        disk = volume.plugin_id, volume.external_id
-        is_older = max(volume.create_index, lives.born(state, *disk)) <= contents.listed_after
-        if is_older and guards.barred(state, *disk) is None:
+        if is_older(state, volume, contents) and guards.barred(state, volume.plugin_id, volume.external_id) is None:
             yield volume, storage
+
+
+def is_older(state: State, volume: Volume, contents: Contents) -> bool:
+    """Whether the volume and its disk were there before the list began."""
+    return max(volume.create_index, lives.born(state, volume.plugin_id, volume.external_id)) <= contents.listed_after

@@ -14,13 +14,13 @@ from volstore.common.units import format_duration, parse_duration
 from volstore.core.facts.values import facts_of
 from volstore.core.failover.rules import mount_refusal
 from volstore.core.lifecycle.rows import SECOND
-from volstore.core.problem import IN_TEXT, PROBLEM, REST, Problem, declare, label
+from volstore.core.problem import IN_TEXT, MOST_WORDED, PROBLEM, REST, Problem, declare, label
 from volstore.core.standbys.problems import set_manual
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue, expiry, jobs, losses, ownership, reading, settings
 from volstore.core.volume_backups.catalogue import advice
 from volstore.core.volume_backups.rows import Loss, Plan, Repository, Saved
-from volstore.core.volumes.census import Sorting
+from volstore.core.volumes.census import Sorting, rows
 from volstore.core.volumes.queries import VolumeKeys
 from volstore.core.volumes.rows import Key, Volume
 from volstore.protocol import phrases
@@ -47,7 +47,6 @@ BACKUPS_INCONSISTENT = declare(
 )
 _GRACE, _MINUTE = 10 * SECOND, 60 * SECOND
 _NEVER = 1 << 80
-MOST_WORDED = 100
 _IN_A_ROW = 2
 """Inconsistent backups are reported as soon as missing backups would be, which is after two periods."""
 
@@ -99,23 +98,28 @@ _DEADLINES = Sorting(_deadline, lambda state: bool(state.volume_backups.plans))
 
 
 def _of_plans(state: State, now: int) -> Iterator[Problem]:
-    """A target that is away makes the backups of all its volumes fail. So only the first MOST_WORDED volumes of each
-    kind get an entry of their own, and the others are counted."""
-    certain: dict[str, list[VolumeKeys]] = {BACKUP_OLD: [], BACKUP_FAILS: []}
+    """A target that is away makes the backups of all its volumes fail. So most volumes are only counted. If many become
+    overdue in the same minute, they count as overdue once that minute has ended."""
+    certain: dict[str, dict[_Deadline | None, VolumeKeys]] = {BACKUP_OLD: {}, BACKUP_FAILS: {}}
     keys: list[Key] = []
     for group, members in _DEADLINES.groups(state).items():
         left = min(group.log_time - state.log_time // _MINUTE, group.date - now // _MINUTE)
-        if left == 0 or group == _UNSCHEDULED:
+        if (left == 0 and len(members) <= MOST_WORDED) or group == _UNSCHEDULED:
             keys += members
         elif left < 0 or group.fails:
-            certain[BACKUP_OLD if left < 0 else BACKUP_FAILS].append(members)
-    for groups in certain.values():
-        keys += islice(heapq.merge(*groups), MOST_WORDED)
+            certain[BACKUP_OLD if left < 0 else BACKUP_FAILS][group] = members
+    told = [(_deadline(state, row), row) for row in rows(state, state.notifications.told_volumes(BACKUP_FAILS))]
+    others: dict[str, int] = {}
+    for kind, groups in certain.items():
+        named = {(row.namespace, row.id) for deadline, row in told if deadline in groups}
+        named.update(islice(heapq.merge(*groups.values()), MOST_WORDED))
+        keys += named
+        others[kind] = sum(map(len, groups.values())) - len(named)
     for key in sorted(keys):
         if (plan := state.volume_backups.plan_of(*key)) is not None:
             yield from _of_plan(state, plan, now)
-    for kind, groups in certain.items():
-        if (more := sum(map(len, groups)) - MOST_WORDED) > 0:
+    for kind, more in others.items():
+        if more:
             what = "have had no good backup for two periods" if kind == BACKUP_OLD else "have a failed last backup"
             yield Problem(kind, f"{more} more volumes {what}", subject=REST, number=more, stage_of=BACKUP_FAILS)
 

@@ -69,14 +69,18 @@ class _Member(NamedTuple):
     keys: VolumeKeys
 
 
-class _Sorted:
-    """The groups of one sorting."""
+class Groups:
+    """Volumes in groups, such as those of one sorting. A volume is in one group at most."""
 
     def __init__(self) -> None:
         self.groups: dict[Any, VolumeKeys] = {}
         self._members: dict[Hashable, _Member] = {}
         self._of: dict[str, dict[str, _Member]] = {}
         """This is by namespace and then by ID, because a pair for each volume would double the census's memory."""
+
+    def of(self, key: Key) -> Hashable | None:
+        member = self._of.get(key[0], NOTHING).get(key[1])
+        return None if member is None else member.group
 
     def put(self, key: Key, group: Hashable | None) -> None:
         namespace, id = key
@@ -124,7 +128,7 @@ def _circumstances(state: State) -> tuple[int, int]:
 
 class _Census:
     def __init__(self, state: State) -> None:
-        self.sorted: dict[Sorting[Any], _Sorted] = {}
+        self.sorted: dict[Sorting[Any], Groups] = {}
         self._changed, self._walks, self._circumstances = Changed(state), Walks(), _circumstances(state)
 
     def step(self, state: State) -> bool:
@@ -132,7 +136,7 @@ class _Census:
         if self._circumstances != _circumstances(state) or any(sorting not in self.sorted for sorting in needed):
             self._circumstances = _circumstances(state)
             self._walks.begin(VolumeQuery())
-        self.sorted = {sorting: self.sorted.get(sorting) or _Sorted() for sorting in needed}
+        self.sorted = {sorting: self.sorted.get(sorting) or Groups() for sorting in needed}
         changed.snapshots.clear()
         if changed.namespaces:
             self._walks.begin(VolumeQuery(changed.take_namespace(state)))
