@@ -30,9 +30,9 @@ def opened(page, host, id, button, keep="24h"):
     return page.get_by_role("dialog")
 
 
-def register(host, id, plugin="nvme"):
+def register(host, id, plugin="nvme", **more):
     modes = {"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}
-    send(host.url, f"volume/csi/{id}", {"ID": id, "PluginID": plugin, "ExternalID": f"disk-{id}"} | modes)
+    send(host.url, f"volume/csi/{id}", {"ID": id, "PluginID": plugin, "ExternalID": f"disk-{id}"} | modes | more)
 
 
 def test_delete_spares_a_later_volume_of_the_same_id(page, host):
@@ -177,3 +177,11 @@ def test_a_dialog_without_a_condition_neither_opens_nor_writes(page, host):
     press(page, "Do it")
     expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("has no condition")
     assert "forgetful" not in [row["Name"] for row in read(host, "namespaces")]
+
+
+def test_the_bin_shows_labels(page, host):
+    Host(host.url, 2, "db-2", "bare")
+    register(host, "tagged", "bare", Meta={"team": "shop"})
+    send(host.url, "volume/csi/tagged", method="DELETE")
+    page.goto("#/bin?search=tagged")
+    expect(page.get_by_role("row", name="tagged")).to_contain_text("team=shop")

@@ -126,3 +126,22 @@ def test_a_link_and_a_sign_out_wait_for_the_end_of_an_outage(page, cluster):
     cluster.mend()
     expect(page.locator(".banner")).to_have_count(0)
     assert (cluster.sessions(), page.evaluate("sessionStorage.length")) == ([], 0)
+
+
+def test_a_slow_overview_is_loaded_again_as_soon_as_the_leader_is_lost(page, cluster):
+    """A page that took long to load rests for long, and a silent server makes health slow."""
+    open_volumes(page, MANAGEMENT)
+    page.route("**/v1/operator/health*", lambda route: (page.wait_for_timeout(1000), route.continue_()), times=1)
+    page.goto("#/")
+    expect(page.locator(".head")).to_contain_text("can survive the loss of 1")
+    # From here on the page's rest never ends by itself.
+    page.evaluate("""() => {
+      const [later, now] = [window.setTimeout, performance.now()]
+      performance.now = () => now
+      window.setTimeout = (act, milliseconds) => (milliseconds > 5000 ? 0 : later(act, milliseconds))
+    }""")
+    for server in cluster.servers[1:]:
+        kill(server)
+    expect(page.locator(".head")).to_contain_text("The cluster has no leader")
+    expect(page.get_by_role("heading", level=1)).to_contain_text("attention")
+    expect(page.get_by_role("region", name="Cluster")).not_to_contain_text("follows")

@@ -43,7 +43,8 @@ from volstore.protocol.volume_users import users_in_words
 
 
 class ServiceView(View):
-    """A service that `volstore run` runs. `VolumeID` is its first volume, which names its queue.
+    """A service that `volstore run` runs. `VolumeID` is its first volume, which names its queue, and
+    `VolumeCreateIndex` is that volume's `CreateIndex`.
 
     `DesiredState` is what the owner has set: running, stopped or maintenance. `WaitsFor` says why that isn't reached
     yet, or is empty. `State` is running, starting, failing, down, stopping, stopped or maintenance. It is
@@ -62,6 +63,7 @@ class ServiceView(View):
     problems: list[ProblemView]
     standbys: list[StandbyView]
     state: str
+    volume_create_index: int
     volume_id: str
     waits_for: str
     why_no_failover: str
@@ -148,6 +150,7 @@ def service_view(state: State, servers: Sequence[http.ServerView], key: Key) -> 
         problems=[problem_view(problem) for problem in with_cures(state, problems) if not problem.is_notice],
         standbys=[standby_view(state, standby) for standby in queue],
         state=condition,
+        volume_create_index=0 if volume is None else volume.create_index,
         volume_id=key[1],
         waits_for=waits_for,
         why_no_failover=risk or (NO_MAJORITY if holds_the_majority(state, key, servers) else ""),

@@ -883,6 +883,7 @@ export interface ServiceView {
   Problems: ProblemView[]
   Standbys: StandbyView[]
   State: string
+  VolumeCreateIndex: number
   VolumeID: string
   WaitsFor: string
   WhyNoFailover: string
@@ -1039,6 +1040,7 @@ export interface VolumeBackupView {
   SourceVolumeID: string
   State: string
   Time: number
+  VolumeCreateIndex: number
   VolumeID: string
 }
 

@@ -110,7 +110,8 @@ export function noteLeader(led) {
 async function send(url, secret, init) {
   const headers = new Headers(secret ? { 'X-Nomad-Token': secret } : {})
   if (init.body !== undefined) headers.set('Content-Type', 'application/json')
-  const response = await fetch(url, { ...init, headers, cache: 'no-store', credentials: 'omit' })
+  // No server redirects a request to the API. A proxy may, and the browser would take the token along to any host.
+  const response = await fetch(url, { ...init, headers, cache: 'no-store', credentials: 'omit', redirect: 'error' })
   const text = await response.text()
   // A server always gives its reason in plain text. A proxy that has no server sends a page of HTML, or nothing.
   const isPlain = text !== '' && response.headers.get('Content-Type')?.startsWith('text/plain')
@@ -118,7 +119,7 @@ async function send(url, secret, init) {
     contact.proxied = true
     throw new Unreachable()
   }
-  return { response, text }
+  return { response, text, isPlain }
 }
 
 /**
@@ -131,11 +132,23 @@ export async function isLed(host, signal) {
   return response.status !== 503
 }
 
-/** The members as the server in use lists them; '' if it doesn't. @param {AbortSignal} signal */
+/**
+ * The members as the server in use lists them; '' if it doesn't. A proxy's page of HTML must not pass for the list,
+ * because the members get the token.
+ * @param {AbortSignal} signal
+ */
 export async function listMembers(signal) {
   const { value } = await attempt(send(`${base}../ui/members`, token, { signal }))
-  return value?.response.ok ? value.text : ''
+  return value?.response.ok && value.isPlain ? value.text : ''
 }
+
+/** The page sends only parameters that its own release knows. Older servers have no code for this refusal. */
+const UNKNOWN_PARAMETER = /^validation: the query parameter "\w+" means nothing here/
+
+/** A write is never repeated without its condition. The older server's own console can do the job. @param {string} host */
+const tooOld = (host) =>
+  `The server at ${host} runs an older release than this page, and has refused the request, so nothing was changed. ` +
+  `Until that server is upgraded, use its own console: open ${location.protocol}//${host}/ui/ anew.`
 
 /**
  * `secret`: a token to send instead of the present one.
@@ -175,6 +188,7 @@ export async function ask(path, options = {}) {
     noteLeader(false)
     return ask(path, options)
   }
+  if (response.status === 400 && UNKNOWN_PARAMETER.test(text)) throw new Refused(400, tooOld(url.host))
   if (!response.ok) throw new Refused(response.status, text, response.headers.get('X-Volstore-Reason') ?? '')
   return { value: text ? JSON.parse(text) : null, next: response.headers.get('X-Nomad-NextToken') ?? '' }
 }

@@ -46,6 +46,8 @@ let stale = false
 /** When the last load ended, and how long it took, in milliseconds. */
 let loaded = { at: 0, took: 0 }
 let resting = 0
+/** Whether the next load skips the rest. */
+let hurried = false
 
 /** @param {Place[]} givenPlaces @param {Frame} givenFrame */
 export function begin(givenPlaces, givenFrame) {
@@ -55,9 +57,11 @@ export function begin(givenPlaces, givenFrame) {
 
 /**
  * Called when a volume has changed, and after each request for the cluster's state.
- * @param {{changed: boolean, reworded: boolean}} seen
+ * @param {{changed: boolean, reworded: boolean, urgent?: boolean}} seen `urgent`: the page gets no rest. A silent server
+ *   makes loads slow, and the page would then show the time before the next failure for longest.
  */
-export function follow({ changed, reworded }) {
+export function follow({ changed, reworded, urgent }) {
+  hurried ||= Boolean(urgent)
   const age = performance.now() - loaded.at
   const faded = presentPage()?.fades && age > FADED
   stale ||= changed || faded || (shown.error !== undefined && !final(shown.error))
@@ -69,7 +73,7 @@ export function follow({ changed, reworded }) {
 function refresh() {
   clearTimeout(resting)
   if (!stale || loading || document.hidden) return
-  const due = loaded.at + Math.min(SHORTEST_REST + REST * loaded.took, LONGEST_REST)
+  const due = hurried ? 0 : loaded.at + Math.min(SHORTEST_REST + REST * loaded.took, LONGEST_REST)
   resting = setTimeout(() => load(running.signal), due - performance.now())
 }
 
@@ -104,7 +108,7 @@ async function load(signal) {
   if (!page) return
   clearTimeout(resting)
   loading = true
-  stale = false
+  stale = hurried = false
   const begun = performance.now()
   const of = view()
   try {

@@ -89,6 +89,7 @@ async function follow(stream, signal) {
         signal,
         credentials: 'omit',
         cache: 'no-store',
+        redirect: 'error', // The token would go along.
       })
       if (!response.ok || !response.body) {
         const isPlain = response.headers.get('Content-Type')?.startsWith('text/plain') // A proxy sends HTML.

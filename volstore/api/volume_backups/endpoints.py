@@ -40,12 +40,13 @@ from volstore.core.volume_backups.commands import (
 )
 from volstore.core.volume_backups.problems import with_cause
 from volstore.core.volume_backups.rows import Plan, Repository, Saved
+from volstore.core.volumes.rows import Volume
 from volstore.http import toolkit as http
 
 # Reading.
 
-_Entry = tuple[Repository, Saved, str]
-"""A backup, with the present ID of its volume."""
+_Entry = tuple[Repository, Saved, Volume | None]
+"""A backup, with its volume unless that is gone."""
 _AT_ONCE = 100
 """After so many repositories, a list lets other tasks run."""
 _BACKUP = schema_of(VolumeBackupView, "VolumeBackup")
@@ -80,7 +81,7 @@ def _list(call: http.Call) -> http.Query:
                 continue
             if views.READS.inside(acl, row.namespace) and catalogue.is_shown(state, row):
                 now = volume.id if (volume := catalogue.volume_of(state, row)) is not None else ""
-                entries += [(row, saved, now) for saved in row.backups if volume_id in ("", now, saved.volume)]
+                entries += [(row, saved, volume) for saved in row.backups if volume_id in ("", now, saved.volume)]
         return await paging.answer(entries, want, _ORDERS[sort], lambda entry: views.backup_view(*entry), _BACKUP)
 
     return REPOSITORIES.watch_list(reply)

@@ -91,7 +91,8 @@ class VolumeBackupView(View):
     `State` is good, inconsistent (files changed while they were read), repaired (restic has changed its files since),
     damaged (its repository is) or deleting. `Cluster` names the cluster that has made it, and is empty for own backups.
     `SourceVolumeID` is the volume's ID at that time. `VolumeID` is its ID now, and is empty if the volume is gone or
-    another cluster's. `AppendOnly` says that the target has refused to delete backups."""
+    another cluster's. `VolumeCreateIndex` is that volume's `CreateIndex`, or 0. `AppendOnly` says that the target has
+    refused to delete backups."""
 
     append_only: bool
     capacity: int
@@ -106,6 +107,7 @@ class VolumeBackupView(View):
     source_volume_id: str
     state: str
     time: int
+    volume_create_index: int
     volume_id: str
 
 
@@ -115,7 +117,7 @@ def _state_of(row: Repository, saved: Saved) -> str:
     return REPAIRED if is_repaired(row, saved) else GOOD if saved.consistent else INCONSISTENT
 
 
-def backup_view(row: Repository, saved: Saved, volume_id: str) -> VolumeBackupView:
+def backup_view(row: Repository, saved: Saved, volume: Volume | None) -> VolumeBackupView:
     return VolumeBackupView(
         append_only=row.append_only,
         capacity=saved.capacity,
@@ -130,20 +132,21 @@ def backup_view(row: Repository, saved: Saved, volume_id: str) -> VolumeBackupVi
         source_volume_id=saved.volume,
         state=_state_of(row, saved),
         time=saved.time,
-        volume_id=volume_id,
+        volume_create_index=0 if volume is None else volume.create_index,
+        volume_id="" if volume is None else volume.id,
     )
 
 
 def last_backup(state: State, volume: Volume) -> VolumeBackupView | None:
     own = catalogue.repositories_of(state, volume) if state.volume_backups.targets.rows else ()
     newest = [(row, saved) for row in own for saved in row.staying[-1:]]
-    return backup_view(*newest[-1], volume.id) if newest else None
+    return backup_view(*newest[-1], volume) if newest else None
 
 
 def _reliable_backup(state: State, volume: Volume) -> VolumeBackupView | None:
     for row in reversed(catalogue.repositories_of(state, volume)):
         if (saved := last_reliable(state, volume, row)) is not None:
-            return backup_view(row, saved, volume.id)
+            return backup_view(row, saved, volume)
     return None
 
 

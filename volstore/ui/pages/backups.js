@@ -4,7 +4,7 @@ import { present, to, volumeAddress } from '../address.js'
 import { ask, attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm, underNewName } from '../parts/action.js'
-import { ABSENT, presentVolume, sameVolume } from '../parts/conditions.js'
+import { ABSENT, itsVolume, sameVolume } from '../parts/conditions.js'
 import { listing } from '../parts/listing.js'
 import { facts, namespaceTag, rest, section, stateOf } from '../parts/pieces.js'
 import { byCause, problemList } from '../parts/problems.js'
@@ -14,6 +14,7 @@ import { bytes, capital, counted, scheduleInWords } from '../words.js'
 import { INCONSISTENT } from './lifecycle_actions.js'
 
 /** @typedef {import('../answers.js').VolumeBackupView & {denied: string}} Row `denied`: why the token may not restore it. */
+/** @typedef {import('../parts/conditions.js').Condition} Condition */
 /** @typedef {import('../answers.js').BackupTargetView} Target */
 /** @typedef {{rows: Row[], more: boolean, schedule?: import('../answers.js').BackupScheduleView}} OfVolume */
 
@@ -35,13 +36,16 @@ const described = ({ Name: name, Time: time, SizeBytes: size, State: state, Volu
   !owner && stateOf({ tone: 'idle', word: cluster ? `Of cluster ${cluster}` : 'Its volume is gone' }),
 ]
 
-/** @param {Row} backup @param {string} [reverted] The ID of the volume that can go back to the backup. */
-function actions(backup, reverted) {
+/**
+ * @param {Row} backup @param {string | undefined} reverted The ID of the volume that can go back to the backup.
+ * @param {Condition} about That volume as the page shows it.
+ */
+function actions(backup, reverted, about) {
   const why = backup.denied || (backup.State === 'deleting' ? 'It is being deleted.' : '')
   return h(
     'div',
     { class: 'actions' },
-    reverted && action('Revert', why, () => revert(backup, reverted)),
+    reverted && action('Revert', why, () => revert(backup, reverted, about)),
     action('New volume', why, () => create(backup)),
   )
 }
@@ -72,8 +76,8 @@ async function create(backup) {
   })
 }
 
-/** @param {Row} backup @param {string} id */
-const revert = (backup, id) =>
+/** @param {Row} backup @param {string} id @param {Condition} about */
+const revert = (backup, id, about) =>
   confirm({
     title: `Revert ${id} to backup ${backup.Name}?`,
     consequence: [
@@ -83,7 +87,7 @@ const revert = (backup, id) =>
     ],
     does: 'Revert',
     typed: id,
-    about: presentVolume(backup.Namespace, id),
+    about,
     act: (_, write) => restore(write, backup, id, { Revert: true }),
   })
 
@@ -171,7 +175,7 @@ export const backups = listing({
   answer: (rows) => `${counted(rows.length, 'backup')}, newest first.`,
   columns: [
     { name: 'Backup', cell: (backup) => [described(backup), h('small', {}, namespaceTag(backup.Namespace))] },
-    { name: 'Actions', buttons: true, cell: (backup) => actions(backup, backup.VolumeID) },
+    { name: 'Actions', buttons: true, cell: (backup) => actions(backup, backup.VolumeID, itsVolume(backup)) },
   ],
   empty: ['No backups yet', 'An operator sets them up with ', h('code', {}, 'volstore volume backup setup'), '.'],
 })
@@ -186,8 +190,11 @@ export async function loadBackups(namespace, id, signal) {
   return { rows: await withDenials(listed.value?.value ?? []), more, schedule: schedule.value }
 }
 
-/** A volume that is gone has no `schedule`, but may have backups. @param {OfVolume} found @param {string} id */
-export const backupsCard = ({ rows, more, schedule }, id) =>
+/**
+ * A volume that is gone has no `schedule`, but may have backups.
+ * @param {OfVolume} found @param {string} id @param {import('../answers.js').AttachedVolumeView | undefined} volume
+ */
+export const backupsCard = ({ rows, more, schedule }, id, volume) =>
   Boolean(rows.length || schedule?.HasTarget) &&
   section(
     'Backups',
@@ -197,7 +204,9 @@ export const backupsCard = ({ rows, more, schedule }, id) =>
       h(
         'ul',
         { class: 'entries' },
-        rows.map((backup) => h('li', { key: backup.ID }, described(backup), actions(backup, schedule && id))),
+        rows.map((backup) =>
+          h('li', { key: backup.ID }, described(backup), actions(backup, volume?.ID, volume ? sameVolume(volume) : {})),
+        ),
       ),
     more &&
       rest(

@@ -6,7 +6,7 @@ import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
 import { OWN, same } from '../parts/conditions.js'
 import { listing } from '../parts/listing.js'
-import { namespaceTag, section, stateOf } from '../parts/pieces.js'
+import { labels, namespaceTag, section, stateOf } from '../parts/pieces.js'
 import { ago, local } from '../parts/time_ago.js'
 import { withDenials } from '../rights.js'
 import { bytes, counted, period } from '../words.js'
@@ -79,7 +79,7 @@ const actions = (row) =>
     'div',
     { class: 'actions' },
     action('Restore', row.denied, () => restore(row)),
-    row.CanDelete &&
+    row.CanDelete !== false &&
       action('Delete', row.denied || (row.Protected ? 'It is protected.' : ''), () => destroy(row), 'careful'),
   )
 
@@ -124,6 +124,7 @@ export const bin = listing({
       cell: (row) => [
         h('span', { class: 'id line' }, row.ID),
         h('small', { class: 'line' }, left(row), namespaceTag(row.Namespace)),
+        row.Meta && h('small', { class: 'labels' }, labels(row.Meta)),
         fate(row),
       ],
     },

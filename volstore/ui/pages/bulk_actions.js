@@ -143,7 +143,7 @@ async function timeInBin(volume) {
     ['', '/facts', '/disk'].map((part) => get(pathOf(volume) + part, query)),
   )
   if (present.ExternalID !== volume.ExternalID) throw new Error('It has another disk than when you selected it.')
-  if (!disk.CanDelete) throw new Error('Its plugin can’t delete its disk. Deregister it instead.')
+  if (disk.CanDelete === false) throw new Error('Its plugin can’t delete its disk. Deregister it instead.')
   if (facts.Protected) throw new Error('It is protected.')
   if ([present.ReadClaims, present.WriteClaims, present.PastClaims].some((claims) => Object.keys(claims).length)) {
     throw new Error('It is in use.')

@@ -4,7 +4,7 @@ import { to } from '../address.js'
 import { attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
-import { presentVolume } from '../parts/conditions.js'
+import { sameVolume } from '../parts/conditions.js'
 import { head, nodeLink, nothing, section, stateOf, warning } from '../parts/pieces.js'
 import { firstRows, showAll } from '../parts/listing.js'
 import { paged } from '../parts/table.js'
@@ -199,7 +199,8 @@ export function failoverCard(volume, { standbys, setting, pause }, denied, isRep
           standby(
             row,
             standbyState(row, place),
-            row.State === 'waiting' && action('Move here', denied || row.Obstacle, () => move(volume, row)),
+            row.State === 'waiting' &&
+              action('Move here', denied || row.Obstacle, () => move(volume, row, sameVolume(volume))),
           ),
         ),
       ),
@@ -223,8 +224,11 @@ const standby = (row, state, button) =>
     button,
   )
 
-/** @param {{ID: string, Namespace: string}} volume @param {Standby} target */
-export function move(volume, target) {
+/**
+ * @param {{ID: string, Namespace: string}} volume @param {Standby} target
+ * @param {import('../parts/conditions.js').Condition} about The volume as the page shows it.
+ */
+export function move(volume, target, about) {
   const node = target.NodeName || short(target.NodeID)
   confirm({
     title: `Move ${volume.ID} to ${node}?`,
@@ -233,7 +237,7 @@ export function move(volume, target) {
       'If the holder’s host is down, nothing moves until that host is back or fenced.',
     ],
     does: 'Move',
-    about: presentVolume(volume.Namespace, volume.ID),
+    about,
     act: (_, write) =>
       write(`volume/csi/${segment(volume.ID)}/move`, {
         method: 'PUT',

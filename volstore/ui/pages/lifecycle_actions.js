@@ -7,7 +7,7 @@ import { volumeAddress } from '../address.js'
 import { attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { BadField, confirm, inField, tell, underNewName } from '../parts/action.js'
-import { ABSENT, same, sameVolume, presentVolume } from '../parts/conditions.js'
+import { ABSENT, same, sameVolume } from '../parts/conditions.js'
 import { bytes, parseSize, period } from '../words.js'
 
 /** @typedef {import('../answers.js').AttachedVolumeView} Volume */
@@ -179,8 +179,9 @@ export function deleteSnapshot(snapshot) {
   })
 }
 
-/** @param {Snapshot} snapshot */
-export function revert({ VolumeID: id, ...snapshot }) {
+/** @param {Volume} volume @param {Snapshot} snapshot */
+export function revert(volume, snapshot) {
+  const id = volume.ID
   confirm({
     title: `Revert ${id} to ${snapshot.Name}?`,
     consequence: [
@@ -190,10 +191,7 @@ export function revert({ VolumeID: id, ...snapshot }) {
     ],
     does: 'Revert',
     typed: id,
-    about: presentVolume(snapshot.Namespace, id).then((volume) => ({
-      ...volume,
-      SnapshotCreateIndex: snapshot.CreateIndex,
-    })),
+    about: { ...sameVolume(volume), SnapshotCreateIndex: snapshot.CreateIndex },
     act: async (_, write) => {
       const query = { namespace: snapshot.Namespace, detach: true }
       await write(`${pathOf(id)}/revert`, { method: 'PUT', query, body: { Snapshot: snapshot.ID } })

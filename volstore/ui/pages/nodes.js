@@ -342,7 +342,7 @@ function nodeActions(found, host, why) {
             act: (_, write) => write(`${path}/drain`, { method: 'PUT', body: { DrainSpec: { Deadline: 0 } } }),
           }),
         ),
-    host && !host.Fenced && action('Fence', unlessManagement(), () => fence(found.ID, name)),
+    host && !host.Fenced && action('Fence', unlessManagement(), () => fence(found, name)),
     host?.Fenced &&
       action('End the fence', unlessManagement(), () =>
         confirm({
@@ -357,9 +357,9 @@ function nodeActions(found, host, why) {
   ]
 }
 
-/** @param {string} id @param {string} name */
-export function fence(id, name) {
-  const path = `node/${segment(id)}`
+/** @param {{ID: string, Status: string, CreateIndex?: number}} node As the page shows it. @param {string} name */
+export function fence(node, name) {
+  const path = `node/${segment(node.ID)}`
   confirm({
     title: `Is ${name} off for good?`,
     consequence: [
@@ -378,7 +378,7 @@ export function fence(id, name) {
     does: 'It is off: fence it',
     typed: name,
     // The person has judged a node that was down, so its return refuses the fence, even with force.
-    about: get(path).then((node) => ({ ...same(node), Status: node.Status === 'down' ? 'down' : undefined })),
+    about: { CreateIndex: node.CreateIndex, Status: node.Status === 'down' ? 'down' : undefined },
     act: ({ force }, write) =>
       write(`${path}/fence`, { method: 'PUT', body: { Reason: 'said on the console', Force: force } }),
   })

@@ -1,7 +1,7 @@
 /** Is all well? Where services run after a failover, whether the data is safe, problems, figures, changes, servers. */
 
 import { to, volumeAddress } from '../address.js'
-import { attempt, get, Refused } from '../api.js'
+import { attempt, contact, get, Refused } from '../api.js'
 import { h } from '../dom.js'
 import { lastIndex } from '../parts/cluster.js'
 import { brokenPart, failure, figure, head, nothing, rest, section, some, stateOf } from '../parts/pieces.js'
@@ -120,6 +120,7 @@ function answer({ value: health, error }) {
     return 'Your token may not read the servers’ health, so problems aren’t shown.'
   if (!health) return 'The servers’ health couldn’t be read, so there may be problems that aren’t shown.'
   const servers = counted(health.Nodes.length, 'server')
+  if (!contact.led) return `${servers}. The cluster has no leader. To elect one, more than half of them must run.`
   if (health.Nodes.length === 1) return 'One server: if it stops, nothing answers.'
   return health.FailureTolerance
     ? `${servers}. The cluster can survive the loss of ${health.FailureTolerance}.`

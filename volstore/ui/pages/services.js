@@ -4,7 +4,7 @@ import { volumeAddress } from '../address.js'
 import { segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
-import { presentVolume } from '../parts/conditions.js'
+import { itsVolume } from '../parts/conditions.js'
 import { listing } from '../parts/listing.js'
 import { dash, namespaceTag, nodeLink, stateOf } from '../parts/pieces.js'
 import { ago } from '../parts/time_ago.js'
@@ -33,7 +33,8 @@ const STATES = /** @type {const} */ ([
 ])
 
 /** @param {Row} service */
-function buttons({ VolumeID: id, Namespace: namespace, DesiredState: now, denied, readOnly }) {
+function buttons(service) {
+  const { VolumeID: id, Namespace: namespace, DesiredState: now, denied, readOnly } = service
   const some = STATES.filter(([name]) => name !== now).map(([name, does, effect]) =>
     action(does, denied || readOnly, () =>
       confirm({
@@ -41,7 +42,7 @@ function buttons({ VolumeID: id, Namespace: namespace, DesiredState: now, denied
         consequence: [effect],
         does,
         danger: name === 'stopped',
-        about: presentVolume(namespace, id),
+        about: itsVolume(service),
         act: (_, write) =>
           write(`volume/csi/${segment(id)}/service`, { method: 'PUT', query: { namespace }, body: { State: name } }),
       }),
@@ -89,7 +90,7 @@ function standbys(service) {
         { key: standby.NodeID },
         stateOf({ tone, word: standby.NodeName, why: why ? `${word}: ${why}` : word }),
         standby.State === 'waiting' &&
-          action('Move here', service.denied || standby.Obstacle, () => move(volume, standby)),
+          action('Move here', service.denied || standby.Obstacle, () => move(volume, standby, itsVolume(service))),
       )
     }),
   )

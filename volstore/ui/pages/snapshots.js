@@ -13,18 +13,19 @@ import { INCONSISTENT, create, deleteSnapshot, revert } from './lifecycle_action
 import { editSchedule } from './schedules.js'
 
 /** @typedef {import('../answers.js').SnapshotView & {denied: string}} Row `denied`: why the token may not use or delete it. */
+/** @typedef {import('../answers.js').AttachedVolumeView} Volume */
 /** @typedef {{rows: Row[], more: boolean, schedule?: import('../answers.js').VolumeScheduleView}} OfVolume */
 
 const LATEST = 5
 /** The most that a volume's page shows. */
 
-/** @param {Row} snapshot @param {boolean} [reverts] Whether its volume can go back to it. */
-function actions(snapshot, reverts) {
+/** @param {Row} snapshot @param {Volume} [volume] The volume that can go back to it. */
+function actions(snapshot, volume) {
   const why = snapshot.denied || (snapshot.IsReady ? '' : 'It isn’t ready yet.')
   return h(
     'div',
     { class: 'actions' },
-    reverts && action('Revert', why, () => revert(snapshot)),
+    volume && action('Revert', why, () => revert(volume, snapshot)),
     action('New volume', why, () => create({ snapshot: snapshot })),
     action('Delete', snapshot.denied, () => deleteSnapshot(snapshot), 'careful'),
   )
@@ -98,7 +99,7 @@ export async function loadSnapshots(namespace, id, signal) {
 }
 
 /**
- * @param {OfVolume} found @param {import('../answers.js').AttachedVolumeView | undefined} volume Its snapshots may outlive it.
+ * @param {OfVolume} found @param {Volume | undefined} volume Its snapshots may outlive it.
  * @param {string} denied Why the token may not change the schedule.
  */
 export function snapshotsCard({ rows, more, schedule }, volume, denied) {
@@ -117,7 +118,7 @@ export function snapshotsCard({ rows, more, schedule }, volume, denied) {
       h(
         'ul',
         { class: 'entries' },
-        rows.map((snapshot) => entry(snapshot, exists)),
+        rows.map((snapshot) => entry(snapshot, volume)),
       ),
     more &&
       rest(
@@ -135,8 +136,8 @@ const scheduled = (schedule) => [
   '.',
 ]
 
-/** @param {Row} snapshot @param {boolean} exists */
-const entry = (snapshot, exists) =>
+/** @param {Row} snapshot @param {Volume | undefined} volume */
+const entry = (snapshot, volume) =>
   h(
     'li',
     { key: snapshot.ID },
@@ -147,5 +148,5 @@ const entry = (snapshot, exists) =>
       h('small', { class: 'line' }, taken(snapshot), snapshot.SizeBytes > 0 && `, ${bytes(snapshot.SizeBytes)}`),
     ),
     marks(snapshot),
-    actions(snapshot, exists),
+    actions(snapshot, volume),
   )

@@ -156,7 +156,7 @@ function draw(data, at) {
   /** @type {import('../dom.js').Child[]} */
   const saved = [
     !data.replicated && snapshotsCard(data.snapshots, volume, denied[LIFECYCLE] ?? ''),
-    backupsCard(data.backups, at.path[2]),
+    backupsCard(data.backups, at.path[2], volume),
   ]
   const copies = copiesCard(data.replicated)
   if (!volume)
@@ -185,7 +185,9 @@ function draw(data, at) {
   const isUnsaved = data.problems.some((problem) => ['backup-fails', 'backup-old'].includes(problem.Kind ?? ''))
   const backUp = data.backups.schedule?.HasTarget && backUpAction(volume, denied[LIFECYCLE] ?? '', isUnsaved)
   const dead = [...deadHosts(data)]
-  const fences = dead.map(([id, name]) => action(`Fence ${name}`, unlessManagement(), () => fence(id, name), 'main'))
+  const fences = dead.map(([id, name]) =>
+    action(`Fence ${name}`, unlessManagement(), () => fence({ ID: id, Status: 'down' }, name), 'main'),
+  )
   return [
     up,
     head([volume.ID, copying(volume.ID, 'the ID')], state, [

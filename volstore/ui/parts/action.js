@@ -8,7 +8,7 @@
  *   `choices`: values with their labels, if nothing else may be given.
  * @typedef {{title: string, consequence: Child[], does: string, leaves?: string, typed?: string, danger?: boolean,
  *   fields?: Field[], options?: {name: string, label: string, skips: string}[],
- *   about: Condition | Promise<Condition> | typeof OWN,
+ *   about: Condition | typeof OWN,
  *   act: (chosen: Record<string, any>, write: Write) => Promise<unknown>}} Question
  *   `does`, `leaves`: the buttons' texts. `typed`: a text to type before an action that can't be undone. `skips` of an
  *   option: what it leaves out. `about`: what the dialog shows (conditions.js). `act` gets the fields' texts, whether
@@ -93,7 +93,7 @@ export function confirm(question) {
   const { title, consequence, does, leaves = 'Cancel', typed = '', danger = true, act } = question
   const { fields = [], options = [], about } = question
   if (!about) throw new Error(`The dialog “${title}” has no condition.`)
-  const condition = attempt(Promise.resolve(about === OWN ? undefined : about))
+  const shown = about === OWN ? undefined : about
   /** The attempt that is running, and whether it has sent a write. @type {{stop: AbortController, sent: boolean} | null} */
   let running = null
   const entered = () => /** @type {HTMLInputElement | null} */ (form.querySelector('#typed'))?.value ?? ''
@@ -161,8 +161,6 @@ export function confirm(question) {
     const begun = []
     /** @type {Write} */
     async function write(path, request) {
-      const { value: shown, error } = await condition
-      if (error) throw error
       mine.stop.signal.throwIfAborted()
       mine.sent = true
       const answer = await writeIf(path, { ...request, about: request.about ?? shown, signal: mine.stop.signal })

@@ -57,11 +57,12 @@ let sight = { session: -1, allowed: false, until: 0 }
 export const lastIndex = () => index
 
 /**
- * @param {(seen: {changed: boolean, reworded: boolean}) => void} tell Called after each request. `changed`: the
- *   state or a member has changed; `reworded`: the frame's text has changed.
+ * @param {(seen: {changed: boolean, reworded: boolean, urgent?: boolean}) => void} tell Called after each request.
+ *   `changed`: the state or a member has changed; `reworded`: the frame's text has changed; `urgent`: the leader or a
+ *   member has gone or come.
  */
 export async function watchCluster(tell) {
-  let words = ''
+  let [words, present] = ['', presence()]
   /** @type {api.ClusterState | undefined} */
   let told
   let [heard, overdue, ticked, looked] = [Date.now(), 0, 0, Date.now()]
@@ -94,7 +95,10 @@ export async function watchCluster(tell) {
       }
       const said = words
       words = memberWords() + amiss() + waysOn()
-      tell({ changed: before !== -1 && (before !== index || were !== memberWords()), reworded: said !== words })
+      const urgent = before !== -1 && present !== presence()
+      present = presence()
+      const changed = urgent || (before !== -1 && (before !== index || were !== memberWords()))
+      tell({ changed, reworded: said !== words, urgent })
     }
     told = await api.fromOtherTab(pause)
   }
@@ -164,6 +168,7 @@ export function memberState(peer) {
   if (peer.server.status !== 'alive') return { tone: 'bad', word: 'gone' }
   if (peer.server.leader) return { tone: 'ok', word: 'leads' }
   if (!peer.server.voter) return { tone: 'wait', word: 'joins' }
+  if (!contact.led) return { tone: 'wait', word: 'waits' }
   if ((peer.lag ?? 0) > FAR_BEHIND) return { tone: 'warn', word: `${peer.lag} behind` }
   return { tone: 'ok', word: 'follows' }
 }
@@ -171,6 +176,13 @@ export function memberState(peer) {
 /** The frame's text about the members, to be compared. */
 const memberWords = () =>
   JSON.stringify([contact.led, own?.name, own?.leader, own?.peers.map((peer) => [peer.server.name, memberState(peer)])])
+
+/** Whether there is a leader, and which members are gone, to be compared. */
+const presence = () =>
+  [
+    contact.led,
+    ...(own?.peers ?? []).filter((peer) => peer.server.status !== 'alive').map(({ server }) => server.name),
+  ].join()
 
 /** Whether no server answers. Usually another member answers at once. */
 const cutOff = () => contact.lostSince > 0 && Date.now() - contact.lostSince >= CUT_OFF

@@ -7,7 +7,7 @@
  * @typedef {(path: string, request: Request) => Promise<{value: any}>} Write
  */
 
-import { ask, get, segment } from '../api.js'
+import { ask } from '../api.js'
 
 /** The condition of a create, which must never replace anything. @type {Condition} */
 export const ABSENT = { CreateIndex: 0 }
@@ -21,11 +21,8 @@ export const same = (shown) => ({ CreateIndex: shown.CreateIndex })
 /** This volume with this disk. @param {{CreateIndex: number, ExternalID: string}} shown @returns {Condition} */
 export const sameVolume = (shown) => ({ ...same(shown), ExternalID: shown.ExternalID })
 
-/**
- * The volume that has this ID now, for a dialog on a page that knows only the ID.
- * @param {string} namespace @param {string} id
- */
-export const presentVolume = async (namespace, id) => sameVolume(await get(`volume/csi/${segment(id)}`, { namespace }))
+/** The volume of a row that is about something else. @param {{VolumeCreateIndex: number}} shown @returns {Condition} */
+export const itsVolume = (shown) => ({ CreateIndex: shown.VolumeCreateIndex })
 
 /**
  * Send a write with its condition. All of the pages' writes come through here, and one without a condition isn't sent.
