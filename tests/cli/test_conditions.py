@@ -8,6 +8,7 @@ from volstore.cli import backups, main
 from volstore.cli.volumes import kept
 from volstore.cli_common import questions
 from volstore.client import HttpError, SyncClient
+from volstore.core.backups import at_stake
 
 __all__ = ["cluster", "quiet_log", "run"]
 
@@ -102,3 +103,49 @@ async def test_a_restore_that_would_remove_more_than_it_has_listed_is_refused(
     assert registry.state.namespace("newer") is not None
     meanwhile()
     assert (await cli(*restore)).code == 0
+
+
+async def test_the_backups_of_a_later_volume_are_not_deleted(run, cluster, meanwhile, server):
+    await run("create db --class fast")
+    await run("backup setup /backups")
+    await run("backup create db")
+    meanwhile("volume delete db --yes", "volume create db --class fast", "volume backup create db")
+    assert "so nothing was changed" in await run("backup delete db --all", code=1)
+    assert len((await cluster.admin("GET", "/v1/volumes/backups"))[1]) == 2
+
+
+@pytest.mark.parametrize("change", ["--remove", "/third"])
+async def test_a_later_backup_target_is_not_given_up(run, cluster, meanwhile, server, change):
+    await run("create db --class fast")
+    await run("backup setup /backups")
+    await run("backup create db")
+    meanwhile("volume backup setup /second --yes")
+    assert "so nothing was changed" in await run(f"backup setup {change}", code=1)
+    assert (await cluster.admin("GET", "/v1/volumes/backups/target"))[1]["Target"] == "/second"
+
+
+@pytest.mark.parametrize("verb", ["replace", "fence --power-off"])
+async def test_a_node_that_has_come_back_is_neither_replaced_nor_powered_off(cli, cluster, meanwhile, server, verb):
+    await cluster.admin("PUT", "/v1/node/n1/status", {"Status": "down"})
+    meanwhile(lambda: SyncClient().put("/v1/node/n1/status", {"Status": "ready"}) or True)
+    refused = await cli("node", *verb.split(), "n1")
+    assert (refused.code, "so nothing was changed" in refused.stderr) == (1, True), refused
+
+
+async def test_a_service_of_a_later_volume_is_not_stopped(cli, run, meanwhile, server, monkeypatch):
+    misplaced = {"Problems": [{"Kind": "data-misplaced", "Text": "its data lie beside its volume"}]}
+    monkeypatch.setattr("volstore.cli.services._service", lambda *_: misplaced)
+    await run("create db --class fast")
+    meanwhile("volume delete db --yes", "volume create db --class fast")
+    refused = await cli("service", "stop", "db")
+    assert (refused.code, "so nothing was changed" in refused.stderr) == (1, True), refused
+
+
+async def test_a_resume_is_refused_once_more_is_at_stake(cli, cluster, meanwhile, server, monkeypatch):
+    listed = [at_stake.AtStake("disk", "default", "db", "disk-1", "its time in the bin is over")]
+    monkeypatch.setattr(at_stake, "listed", lambda state: listed)
+    meanwhile(lambda: listed.append(listed[0]._replace(name="disk-2")) or True)
+    refused = await cli("operator", "failover", "resume")
+    assert (refused.code, "so nothing was changed" in refused.stderr) == (1, True), refused
+    meanwhile()
+    assert (await cli("operator", "failover", "resume")).code == 0
