@@ -1,5 +1,7 @@
 """With access control, the page outlasts series of failures, and tells each user the truth about them."""
 
+import re
+
 import pytest
 from playwright.sync_api import expect
 
@@ -145,3 +147,17 @@ def test_a_slow_overview_is_loaded_again_as_soon_as_the_leader_is_lost(page, clu
     expect(page.locator(".head")).to_contain_text("The cluster has no leader")
     expect(page.get_by_role("heading", level=1)).to_contain_text("attention")
     expect(page.get_by_role("region", name="Cluster")).not_to_contain_text("follows")
+
+
+def test_commands_name_the_server_in_use_and_not_the_dead_one(page, cluster):
+    open_volumes(page, cluster.reader)
+    page.goto("#/volumes/default/db")
+    command = page.get_by_label("volstore", exact=True)
+    expect(command).to_contain_text(f"--address={cluster.servers[0].url} ")
+    kill(cluster.servers[0])
+    expect(command).to_contain_text(re.compile("|".join(f"--address={one.url} " for one in cluster.servers[1:])))
+
+
+def test_a_visitor_without_a_token_is_not_said_to_be_signed_in(page, cluster):
+    page.goto("#/access")
+    expect(page.locator(".head")).to_contain_text("You are not signed in")

@@ -74,6 +74,9 @@ function readAgain() {
   rereading = new AbortController()
 }
 
+/** The address at which commands reach the server that the page uses now. */
+export const serverAddress = () => base.slice(0, -'/v1/'.length)
+
 /** Use another member. @param {string} host */
 export function moveTo(host) {
   if (baseOf(host) === base) return

@@ -1,12 +1,12 @@
 /** Who may do what, and by which rule? */
 
 import { present, to } from '../address.js'
-import { ask, attempt, get, Refused, segment } from '../api.js'
+import { ask, attempt, get, Refused, segment, serverAddress } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { brokenPart, failure, head, linkButton, nothing, section, stateOf } from '../parts/pieces.js'
 import { access } from '../parts/session.js'
-import { forShell, serverAddress, snippet } from '../parts/snippets.js'
+import { forShell, snippet } from '../parts/snippets.js'
 import { local } from '../parts/time_ago.js'
 import { adjust } from '../showing.js'
 import { short } from '../words.js'
@@ -77,7 +77,9 @@ function draw({ policies, roles, tokens, why, opened, asked }, at) {
       'Access',
       access.management
         ? 'Yours is a management token: it may do everything.'
-        : `You are signed in as ${access.name || 'nobody'}.`,
+        : access.name
+          ? `You are signed in as ${access.name}.`
+          : 'You are not signed in.',
     ),
     brokenPart([policies, roles, tokens]),
     section(

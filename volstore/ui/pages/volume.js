@@ -1,7 +1,7 @@
 /** The page of one volume: its state, its users, its snapshots, its history and its settings. */
 
 import { to } from '../address.js'
-import { attempt, get, Refused, segment } from '../api.js'
+import { attempt, get, Refused, segment, serverAddress } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { action } from '../parts/action.js'
@@ -21,7 +21,7 @@ import {
 } from '../parts/pieces.js'
 import { firstRows, showAll } from '../parts/listing.js'
 import { belowDeadNodes, problemList } from '../parts/problems.js'
-import { forShell, serverAddress, snippet, snippets } from '../parts/snippets.js'
+import { forShell, snippet, snippets } from '../parts/snippets.js'
 import { paged } from '../parts/table.js'
 import { ago } from '../parts/time_ago.js'
 import { timeline } from '../parts/timeline.js'

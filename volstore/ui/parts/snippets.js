@@ -1,5 +1,6 @@
 /** A volume as commands and files to copy, with the quoting that each needs. */
 
+import { serverAddress } from '../api.js'
 import { h } from '../dom.js'
 import { codePoint, UNPRINTABLE } from '../words.js'
 import { copying, section } from './pieces.js'
@@ -33,9 +34,6 @@ const forJson = (value) =>
   JSON.stringify(value, null, 2).replace(UNPRINTABLE, (character) =>
     character === '\n' ? character : character.split('').map(escaped).join(''),
   )
-
-/** The address at which commands reach the server of this page. */
-export const serverAddress = () => new URL('../', document.baseURI).href.replace(/\/$/, '')
 
 /** @param {Volume} volume */
 export function snippets(volume) {
