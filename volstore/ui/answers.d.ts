@@ -58,7 +58,7 @@ export interface AttachedVolumeView {
   CreateTime: number
   ExternalID: string
   ID: string
-  Meta: Record<string, string>
+  Meta?: Record<string, string>
   ModifyIndex: number
   ModifyTime: number
   MountOptions: MountOptionsView
@@ -519,7 +519,7 @@ export interface KeptVolumeView {
   InBin: boolean
   KeepDeleted: string
   Lost: boolean
-  Meta: Record<string, string>
+  Meta?: Record<string, string>
   ModifyIndex: number
   Namespace: string
   OperationID: string

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Iterable, Iterator
+from typing import Any, get_args
 
 import msgspec
 
@@ -88,10 +88,26 @@ def document_route(version: str, served: tuple[Route, ...]) -> Route:
     return route
 
 
+def _views_in(types: Iterable[Any], found: set[type[msgspec.Struct]]) -> set[type[msgspec.Struct]]:
+    """Add the structs that occur in these types to `found`, and return that set."""
+    for type_ in types:
+        if not (isinstance(type_, type) and issubclass(type_, msgspec.Struct)):
+            _views_in(get_args(type_), found)
+        elif type_ not in found:
+            found.add(type_)
+            _views_in([field.type for field in msgspec.structs.fields(type_)], found)
+    return found
+
+
 def document(routes: tuple[Route, ...], version: str) -> dict[str, Any]:
     """The whole document as plain data."""
     answers = [endpoint.answer for _, _, endpoint in _operations(routes) if endpoint.answer is not None]
     schemas, components = msgspec.json.schema_components(answers, ref_template="#/components/schemas/{name}")
+    for view in _views_in(answers, set()):
+        # msgspec calls every field without a default required, although it leaves out a field that is UNSET.
+        unset = {it.encode_name for it in msgspec.structs.fields(view) if msgspec.UnsetType in get_args(it.type)}
+        if unset and (schema := components.get(view.__name__)):
+            schema["required"] = [name for name in schema["required"] if name not in unset]
     components |= {released: components[name] for name, released in _RELEASED_NAMES.items() if name in components}
     schema_of = dict(zip([repr(answer) for answer in answers], schemas, strict=True))
     paths: dict[str, Any] = {}
