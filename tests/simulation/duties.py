@@ -58,7 +58,7 @@ class Duties:
     def cluster(self) -> ClusterView:
         status = self._log.status()
         servers = tuple(_server_view(member, status.leader) for member in status.members)
-        return ClusterView(status.name, "", "", next((one for one in servers if one.leader), None), servers, {})
+        return ClusterView(status.name, "", "", next((one for one in servers if one.leader), None), servers, {}, {})
 
     def _term(self) -> int | None:
         engine = self._server.node.engine if self._server.node is not None else None
