@@ -97,11 +97,17 @@ def test_a_volume_that_a_restored_registry_does_not_list_stays_mounted_and_is_ad
     assert "volstore node adopt" in one.run("unmount", "db1")[2]
     mount = ("mount", "--wait", "0s", "db1", str(two.user / "db1"))
     until(lambda: "can't be asked" not in two.run(*mount)[2], "h2 has found the new server")
+
+    def adopts():
+        """An adoption waits for the report of h2, whose lack health names only once that node counts as lost."""
+        result = one.run("node", "adopt")
+        return "hasn't said yet" not in result[2] and result
+
     for _ in range(2):
         code, _, err = two.run(*mount)
         assert code == 1
         assert f"node {one.name} ({one.id}, up) has it" in err
-        code, out, err = one.run("node", "adopt")
+        code, out, err = until(adopts, two.text)
         assert code == 0, err
         until(lambda: one.run("mounts")[1].count("published") == 2, one.text)
     assert out == "The registry lists all that is here"

@@ -54,6 +54,7 @@ def page(browser, cluster, folder):
             until(lambda: listens(port), (folder / "haproxy.log").read_text)
             # The browser doesn't know the test's authority. HAProxy does verify the servers.
             with tab(browser, cluster, f"https://127.0.0.1:{port}", ignore_https_errors=True) as opened:
+                until(lambda: loads(opened), (folder / "haproxy.log").read_text, 120)
                 yield opened
         finally:
             proxy.kill()
@@ -64,10 +65,17 @@ def listens(port):
         return connection.connect_ex(("127.0.0.1", port)) == 0
 
 
+def loads(page):
+    """A new HAProxy drops a server at its first late check, so on busy cores it may refuse some of the page's files."""
+    page.goto("about:blank")
+    page.goto("#/volumes")
+    return page.get_by_role("link", name="Volumes").count() > 0
+
+
 def server_of_the_page(cluster, folder):
     log = folder / "haproxy.log"
-    found = until(lambda: re.search(r'ready/(s\d) \S+ 200 .*"GET \S*/ui/ HTTP', log.read_text()), log.read_text)
-    return next(server for server in cluster.servers if server.name == found[1])
+    found = until(lambda: re.findall(r'ready/(s\d) \S+ 200 .*"GET \S*/ui/ HTTP', log.read_text()), log.read_text)
+    return next(server for server in cluster.servers if server.name == found[-1])
 
 
 @pytest.mark.parametrize("fault", [kill, silence])
