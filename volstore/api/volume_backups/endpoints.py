@@ -50,9 +50,14 @@ _Entry = tuple[Repository, Saved, Volume | None]
 _AT_ONCE = 100
 """After so many repositories, a list lets other tasks run."""
 _BACKUP = schema_of(VolumeBackupView, "VolumeBackup")
-_BY_VOLUME_AND_TIME = paging.Order(
-    lambda entry: f"{entry[0].namespace} {entry[2] or entry[1].volume} {entry[1].time:011} {entry[1].id}", sort=True
-)
+
+
+def _by_volume_and_time(entry: _Entry) -> str:
+    row, saved, volume = entry
+    return f"{row.namespace} {saved.volume if volume is None else volume.id} {saved.time:011} {saved.id}"
+
+
+_BY_VOLUME_AND_TIME = paging.Order(_by_volume_and_time, sort=True)
 _ORDERS = {
     "volume": _BY_VOLUME_AND_TIME,
     "time": paging.Order(lambda entry: f"{entry[1].time:011} {_BY_VOLUME_AND_TIME.key(entry)}", sort=True),
