@@ -1,5 +1,5 @@
 # promtool test rules deploy/prometheus/rules.test.yaml
-rule_files: [rules.yaml]
+rule_files: [rules.yaml, host-rules.yaml]
 evaluation_interval: 1m
 
 tests:
@@ -62,7 +62,7 @@ tests:
           - {labels: '{alertname="VolstoreLogNotWritten"}', value: 1}
           - {labels: '{alertname="VolstoreNoBackup"}', value: 1}
           - {labels: '{alertname="VolstoreNoLeader"}', value: 1}
-          - {labels: '{alertname="VolstoreNodeDown"}', value: 1}
+          - {labels: '{alertname="VolstoreServerDown"}', value: 1}
           - {labels: '{alertname="VolstoreNotAcknowledging"}', value: 1}
           - {labels: '{alertname="VolstoreSlowSync"}', value: 1}
 
@@ -222,11 +222,13 @@ tests:
       - {series: 'volstore_cluster_info{job="volstore", cluster="well", instance="w1", id="1"}', values: 1x240}
       - {series: 'volstore_last_backup_seconds{job="volstore", cluster="well", instance="w1"}', values: 0x240}
       - {series: 'volstore_services_down{job="volstore", cluster="well", instance="w1"}', values: 0x240}
+      - {series: 'volstore_problems{job="volstore", cluster="well", instance="w1", kind="service-down", weight="problem"}', values: 0x240}
       - {series: 'up{job="volstore", cluster="sick", instance="s1"}', values: 1x240}
       - {series: 'volstore_raft_is_leader{job="volstore", cluster="sick", instance="s1"}', values: 0x240}
       - {series: 'volstore_cluster_info{job="volstore", cluster="sick", instance="s1", id="2"}', values: 1x240}
       - {series: 'volstore_last_backup_seconds{job="volstore", cluster="sick", instance="s1"}', values: -90000x240}
       - {series: 'volstore_services_down{job="volstore", cluster="sick", instance="s1"}', values: 1x240}
+      - {series: 'volstore_problems{job="volstore", cluster="sick", instance="s1", kind="service-down", weight="problem"}', values: 1x240}
       - {series: 'up{job="volstore", cluster="off", instance="o1"}', values: 0x240}
       - {series: 'up{job="staging", instance="j1"}', values: 1x10 0x230}
       - {series: 'volstore_raft_is_leader{job="staging", instance="j1"}', values: 1x10 stale}
@@ -240,7 +242,7 @@ tests:
           - {labels: '{alertname="VolstoreServiceDown", job="volstore", cluster="sick"}', value: 1}
           - {labels: '{alertname="VolstoreNoLeader", job="volstore", cluster="off"}', value: 1}
           - {labels: '{alertname="VolstoreNoBackup", job="volstore", cluster="off"}', value: 1}
-          - {labels: '{alertname="VolstoreNodeDown", job="volstore", cluster="off"}', value: 1}
+          - {labels: '{alertname="VolstoreServerDown", job="volstore", cluster="off"}', value: 1}
           - {labels: '{alertname="VolstoreNoLeader", job="staging"}', value: 1}
 
   - name: Two clusters under the same labels are pointed out

@@ -1,3 +1,5 @@
+# The alerts that every cluster needs. A cluster with node agents also needs host-rules.yaml.
+#
 # The servers of one cluster are those with the same labels `job` and `cluster` (see scrape.yaml). These labels come
 # from Prometheus, so that they still name a cluster whose servers are all down.
 groups:
@@ -22,7 +24,7 @@ groups:
         annotations:
           summary: "servers of {{ $value }} clusters have the same labels, so one cluster can hide the other's alerts"
           action: give the targets of each cluster their own label `cluster`, as scrape.yaml shows
-      - alert: VolstoreNodeDown
+      - alert: VolstoreServerDown
         expr: up{job="volstore"} == 0
         for: 1m
         labels: {severity: warning}
@@ -107,204 +109,19 @@ groups:
           action: its log names each by its request id
       # Every server counts these for the whole cluster.
       - alert: VolstoreProblem
-        # This covers every kind of problem, also those of later releases, except the kinds with an alert below.
-        expr: >-
-          max by (job, cluster, kind) (volstore_problems{weight="problem",
-          kind!~"mount-broken|mount-missing|unmount-stuck|start-refused|host-volume-unavailable|node-down",
-          kind!~"storage-fault|disk-gone|plugin-unhealthy|schedule-fails|service-down|service-failing|standbys-blocked",
-          kind!~"no-standby|standby-unfit|several-writers|address-shared|failover-blocked|failover-paused|fence-device",
-          kind!~"one-good-copy|no-usable-copy|copies-in-doubt|volume-frozen|split-brain|copy-stuck|copy-needs-reset",
-          kind!~"backup-old|backup-damaged|backup-fails|backup-empty|backups-inconsistent"}) > 0
+        # This covers every kind of problem, also those of later releases. It leaves a kind out only while
+        # host-rules.yaml is loaded, and has an alert for that kind.
+        expr: max by (job, cluster, kind) (volstore_problems{weight="problem"} unless volstore:host_problems) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "volstore has {{ $value }} problems of the kind {{ $labels.kind }}"
           action: "`volstore status` names them and the cures"
-      - alert: VolstoreMountBroken
-        expr: max by (job, cluster) (volstore_host_mounts_broken) > 0
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $value }} mounted volumes don't work, as with a dead file system"
-          action: >-
-            `volstore operator health` names them; repair the storage, stop their users, then unmount and mount again
-      - alert: VolstoreVolumeNearlyFull
-        expr: max by (job, cluster, namespace, volume) (volstore_volume_nearly_full) > 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: '{{ or $labels.volume "a volume" }} has used 90% of its bytes or inodes'
-          action: >-
-            free space in it, or grow it with `volstore volume expand`; `GET /v1/volumes/usage?namespace=*` lists the fullest
-      - alert: VolstoreStorageNearlyFull
-        expr: max by (job, cluster) (volstore_storage_nearly_full) > 0
-        for: 2m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $value }} exports, folders or volume groups have used 80% of their space, inodes or metadata"
-          action: "`volstore operator health` names them, and the commands that free room"
-      - alert: VolstoreStorageFault
-        expr: max by (job, cluster) (volstore_storage_faults) > 0
-        for: 2m
-        labels: {severity: critical}
-        annotations:
-          summary: "storages have {{ $value }} faults, such as a missing disk or a volume whose data is gone"
-          action: "`volstore operator health` names each, with its cure"
-      - alert: VolstoreVolumeAbnormal
-        expr: max by (job, cluster) (volstore_volumes_abnormal) > 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "plugins find {{ $value }} mounted volumes abnormal"
-          action: "`volstore operator health` names them, with their plugins' reasons"
-      - alert: VolstoreVolumeNotMounted
-        expr: max by (job, cluster) (volstore_host_mounts_missing) > 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $value }} volumes are claimed but not mounted"
-          action: >-
-            `volstore operator health` names them, their nodes and the reasons
-      - alert: VolstoreStartRefused
-        expr: max by (job, cluster) (volstore_host_starts_refused) > 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $value }} containers or mounts are down, as they are refused their volumes"
-          action: "`volstore operator health` names them, their nodes and the refusals"
-      - alert: VolstoreHostVolumeUnavailable
-        expr: max by (job, cluster) (volstore_host_volumes_unavailable) > 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $value }} host volumes are unavailable"
-          action: >-
-            `volstore operator health` names them and their nodes; stop their services, as the empty paths may be writable
-      - alert: VolstoreNodeDownWithVolumes
-        expr: max by (job, cluster) (volstore_host_down_with_volumes) > 0
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $value }} nodes are down and keep volumes that no other node can have"
-          action: >-
-            `volstore operator health` names them; start each again, or make sure that it is off and then fence it
-      - alert: VolstoreServiceDown
-        expr: max by (job, cluster) (volstore_services_down) > 0
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $value }} services of volstore run should run and don't"
-          action: >-
-            `volstore operator health` names each, with the cause and what to do
-      - alert: VolstoreServiceFailing
-        expr: max by (job, cluster) (volstore_services_failing) > 0
-        for: 2m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $value }} services of volstore run keep failing"
-          action: >-
-            `volstore operator health` names the last failure and its host; read the log of `volstore run` there
-      - alert: VolstoreNoStandby
-        expr: max by (job, cluster) (volstore_services_without_standby) > 0
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $value }} automatic volumes have no standby that could take them"
-          action: >-
-            `volstore operator health` names them; start `volstore run` on another host, or remove its obstacle
-      - alert: VolstoreOneGoodCopy
-        expr: max by (job, cluster) (volstore_volumes_one_copy) > 0
+      - alert: VolstoreHostRulesMissing
+        # Only a cluster with node agents has the first metric, and only host-rules.yaml records the second.
+        expr: count by (job, cluster) (volstore_services_down) unless on (job, cluster) volstore:host_problems
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} replicated volumes have only one good copy"
-          action: >-
-            `volstore status` says whether to wait, to start a host, or to replace a copy
-      - alert: VolstoreNoUsableCopy
-        expr: max by (job, cluster) (volstore_volumes_no_copy) > 0
-        for: 2m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $value }} replicated volumes are frozen, split, or without a usable copy"
-          action: >-
-            `volstore status` names them and the cures
-      - alert: VolstoreCopyStuck
-        expr: max by (job, cluster) (volstore_volumes_copy_stuck) > 0
-        for: 2m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $value }} replicated volumes have a host that is stuck or needs a reset"
-          action: >-
-            `volstore status` names the hosts
-      - alert: VolstoreFailoverBlocked
-        expr: max by (job, cluster) (volstore_failover_blocked) > 0
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: "services wait for {{ $value }} nodes that are down and can't be fenced"
-          action: >-
-            `volstore operator health` says why; if a host is certainly off, fence it by hand
-      - alert: VolstoreHostPoweredOff
-        expr: max by (job, cluster) (volstore_failover_fences{state="off"}) > 0
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $value }} hosts were switched off by their fence programs"
-          action: >-
-            `volstore operator failover status` names them; find out why each fell silent, then switch it on
-      - alert: VolstoreFailoverUnfit
-        expr: max by (job, cluster) (volstore_failover_unfit + volstore_failover_paused) > 0
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: "automatic failover is paused, or would fail"
-          action: >-
-            `volstore operator health` says why
-      - alert: VolstorePluginUnhealthy
-        expr: max by (job, cluster) (volstore_plugins_unhealthy) > 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $value }} plugins have no healthy instance, so their volumes can't be mounted"
-          action: >-
-            `volstore operator health` names them, and `volstore plugin status --verbose ID` says what their nodes report
-      - alert: VolstoreSnapshotsFailing
-        expr: max by (job, cluster) (volstore_snapshot_schedules_failing) > 0
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: "the scheduled snapshots of {{ $value }} volumes fail or are late, or old ones can't be deleted"
-          action: >-
-            `volstore operator health` names them and the errors
-      - alert: VolstoreVolumeBackupOverdue
-        expr: max by (job, cluster) (volstore_volume_backups_overdue) > 0
-        for: 5m
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $value }} volumes have had no good backup for two periods of their schedules"
-          action: >-
-            `volstore operator health` names them and the errors
-      - alert: VolstoreVolumeBackupDamaged
-        expr: max by (job, cluster) (volstore_volume_backups_damaged) > 0
-        for: 5m
-        labels: {severity: critical}
-        annotations:
-          summary: "the backups of {{ $value }} volumes are damaged"
-          action: >-
-            `volstore operator health` names them, and says how to repair them or give them up
-      - alert: VolstoreVolumeBackupDoubtful
-        expr: max by (job, cluster) (volstore_volume_backups_doubtful) > 0
-        for: 1h
-        labels: {severity: warning}
-        annotations:
-          summary: "the last backups of {{ $value }} volumes have failed, are empty, or are inconsistent"
-          action: >-
-            `volstore operator health` names them and the cures
-      - alert: VolstoreVolumeStuck
-        expr: max by (job, cluster) (volstore_host_teardowns_stuck + volstore_host_operations_failing) > 0
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: "volumes can't leave their nodes, or a controller's calls keep failing"
-          action: >-
-            `volstore operator health` names them and the errors
+          summary: the cluster has node agents, but Prometheus lacks the alerts about their volumes and services
+          action: copy host-rules.yaml beside rules.yaml, add it to `rule_files`, and reload Prometheus

@@ -16,3 +16,4 @@ scrape_configs:
 
 rule_files:
   - rules.yaml
+  - host-rules.yaml  # A registry without node agents needn't load this file.

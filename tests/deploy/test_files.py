@@ -94,8 +94,10 @@ def series() -> set[str]:
 
 
 def rules() -> list[dict[str, Any]]:
-    (groups,) = documents(DEPLOY / "prometheus/rules.yaml")
-    return [rule for group in groups["groups"] for rule in group["rules"]]
+    """The alerts of all files that the shipped scrape.yaml loads."""
+    (scrape,) = documents(DEPLOY / "prometheus/scrape.yaml")
+    files = [file for name in scrape["rule_files"] for file in documents(DEPLOY / "prometheus" / name)]
+    return [rule for file in files for group in file["groups"] for rule in group["rules"] if "record" not in rule]
 
 
 def checked(*command: str | Path) -> None:
@@ -122,9 +124,17 @@ def test_no_alert_sums_up_several_clusters() -> None:
 
 
 def test_every_alert_fires_when_it_should_and_none_for_a_healthy_cluster() -> None:
-    tests = DEPLOY / "prometheus/rules.test.yaml"
-    assert set(re.findall(r'alertname="(\w+)"', tests.read_text())) == {rule["alert"] for rule in rules()}
-    checked("promtool", "test", "rules", tests)
+    tests = sorted(DEPLOY.glob("prometheus/*.test.yaml"))
+    tested = {name for file in tests for name in re.findall(r'alertname="(\w+)"', file.read_text())}
+    assert tested == {rule["alert"] for rule in rules()}
+    checked("promtool", "test", "rules", *tests)
+
+
+def test_the_metric_by_which_the_alerts_know_a_cluster_with_node_agents_is_missing_without_them() -> None:
+    (rule,) = (rule for rule in rules() if rule["alert"] == "VolstoreHostRulesMissing")
+    (metric,) = re.findall(r"volstore_[a-z_]+", rule["expr"])
+    assert metric in as_text(health.families(seen(fleet().state))).decode()
+    assert metric not in as_text(health.families(seen(State()))).decode()
 
 
 def expressions() -> list[str]:

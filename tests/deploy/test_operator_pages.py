@@ -89,9 +89,10 @@ def test_wrong_commands_and_options_are_found() -> None:
 
 def test_each_alert_explains_itself() -> None:
     """The manual lists no alerts, and promises these fields instead."""
-    (group,) = yaml.safe_load((ROOT / "deploy/prometheus/rules.yaml").read_text())["groups"]
-    for rule in group["rules"]:
+    files = [yaml.safe_load(file.read_text()) for file in ROOT.glob("deploy/prometheus/*rules.yaml")]
+    alerts = [rule for file in files for group in file["groups"] for rule in group["rules"] if "record" not in rule]
+    for rule in alerts:
         assert rule["labels"]["severity"] in ("warning", "critical"), rule["alert"]
         assert rule["annotations"]["summary"], rule["alert"]
         assert rule["annotations"]["action"], rule["alert"]
-    assert set(re.findall(r"`(Volstore\w+)`", text_of("setups/alerts"))) <= {rule["alert"] for rule in group["rules"]}
+    assert set(re.findall(r"`(Volstore\w+)`", text_of("setups/alerts"))) <= {rule["alert"] for rule in alerts}
