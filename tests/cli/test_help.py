@@ -94,6 +94,13 @@ async def test_the_help_of_a_large_group_is_one_screen_that_begins_with_an_examp
             command.make_context(name, line.split()[1 + len(name.split()) :], parent=context.parent).close()
 
 
+async def test_the_first_screens_show_the_registrys_everyday_commands(cli: Cli) -> None:
+    for group, names in (([], ("namespace", "plugin", "events")), (["volume"], ("register", "deregister", "apply"))):
+        shown = (await cli(*group, "--help")).stdout
+        assert [name for name in names if f"\n  {name}  " not in shown] == []
+    assert "register, deregister" in (await cli("--help")).stdout
+
+
 async def test_the_whole_help_and_the_completions_have_every_command_but_the_second_names(cli: Cli) -> None:
     groups = {tuple(context.parent.command_path.split()[1:]) for _, context in ALL.values() if context.parent}
     whole = {group: (await cli(*group, "--help-all")).stdout for group in groups}
@@ -154,6 +161,7 @@ async def test_the_habits_of_docker_lead_to_the_command(typed: str, meant: str, 
         ("acl token status", "acl token info"),
         ("snapshot", "volume snapshot"),
         ("fence", "node fence"),
+        ("register", "volume register"),
         ("volume xyz", ""),
     ],
 )

@@ -12,7 +12,7 @@ from volstore.client import SyncClient, segment
 
 @click.group(cls=Group)
 def namespace() -> None:
-    """Manage namespaces."""
+    """Manage namespaces, which keep teams' volumes apart."""
 
 
 _NAME = click.argument("name", metavar="NAME")

@@ -41,7 +41,7 @@ _TITLES = {
 
 @click.group(cls=Group, titles=_TITLES)
 def node() -> None:
-    """Show, drain, fence and remove the hosts that use volumes."""
+    """Show, drain, fence and replace the hosts that use volumes."""
 
 
 node.add_command(remove)

@@ -38,7 +38,7 @@ from volstore.protocol.volume_users import listed
 @output_options
 @reading
 def health(client: SyncClient, form: Form) -> None:
-    """Show the state of every server and all problems (exit code 1 if there are any).
+    """Show all servers and problems; exit with 1 for a problem.
 
     The problems are those of servers, backups, nodes, plugins, storage and mounts. The console shows the same list. A
     notice, such as a volume without a backup or a storage that is 80% full, doesn't change the exit code.

@@ -59,7 +59,7 @@ _MODULES = {
 
 @click.group(cls=VolumeGroup, titles=_TITLES, modules=_MODULES)
 def volume() -> None:
-    """Create, show, snapshot and delete volumes.
+    """Show, register, deregister, create and delete volumes.
 
     \b
     -t TEMPLATE accepts this part of Go's templates: {{.Field}}, paths like
