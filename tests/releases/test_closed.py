@@ -23,7 +23,7 @@ GUIDE = 'as "The first change after a release" in CONTRIBUTING.md says'
 
 def releases_of_the_manual():
     """The version, the commit and the level in each row of the table."""
-    section = (trees.HERE / "docs/reference/releases.md").read_text().partition("## Releases")[2].partition("\n#")[0]
+    section = (trees.HERE / "CHANGELOG.md").read_text().partition("\n## Releases")[2].partition("\n#")[0]
     rows = [line.split("|")[1:4] for line in section.splitlines() if line.startswith("|")][2:]
     return [(version.strip(), commit.strip(), int(level)) for version, commit, level in rows]
 
