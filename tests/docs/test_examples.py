@@ -27,7 +27,7 @@ BESIDE_MAKE_RUN = (
 )
 AS_ROOT = {
     "docs/reference/cli.md": ("volstore volume create ", "volstore mount "),
-    "docs/setups/nomad.md": ("volstore volume create ",),
+    "docs/setups/host-volumes.md": ("volstore volume create ",),
 }
 """Pages that start a node agent, each with the commands that its walk must contain."""
 
