@@ -145,8 +145,9 @@ def test_the_readmes_figures_are_those_of_the_measurements():
     section = (ROOT / "README.md").read_text(encoding="utf-8").partition("\n## Speed\n")[2].partition("\n## ")[0]
     figures = re.findall(r"\d[\d,.]*(?:/s| ms| s)\b", section)
     measured = (ROOT / "docs/reference/performance.md").read_text(encoding="utf-8")
+    of_commands = re.findall(r"`(?:volstore|nomad)` (?:over )?([\d.]+ s)", measured)
     assert figures
-    assert [figure for figure in figures if f"| {figure} |" not in measured] == []
+    assert [figure for figure in figures if f"| {figure} |" not in measured and figure not in of_commands] == []
 
 
 async def test_the_examples_in_python(started, capsys):
