@@ -86,6 +86,18 @@ async def test_a_copy_is_whole_or_absent_and_as_large_as_its_source(host, model)
     assert "ALREADY_EXISTS" in await refusal(host.create("small", MIB))
 
 
+async def test_a_repeated_create_gets_the_volume_only_if_its_size_is_in_the_requested_range(host):
+    await host.start(shared=True)
+    size = 16 * MIB
+    name = await host.create(size=size)
+    for fitting in ({"required_bytes": size}, {"limit_bytes": size}):
+        assert await host.create(capacity_range=fitting) == name
+    for other in ({"required_bytes": size + 1}, {"limit_bytes": size - 1}):
+        said = await refusal(host.create(capacity_range=other))
+        assert "ALREADY_EXISTS" in said
+        assert f"a size of {size} bytes" in said
+
+
 async def test_a_late_delete_spares_a_new_volume_of_the_same_name(host):
     await host.start(shared=True)
     first = await host.create()
