@@ -45,18 +45,9 @@ def _read(call: http.Call) -> http.Query:
 
 async def _register(call: http.Call) -> http.Reply:
     command, facts = registers.command_of(call, registers.volumes_of(call))
-    if not call.service.registry.state.has(levels.LEFT_OUT_STAYS):
-        command = await registers.for_older_members(call, command)
-        if call.query.flag(registers.EMPTY_REMOVES.name):
-            await call.barrier()
-            registers.refuse_early_removals(call.service.registry.state, command)
-    await hidden.refuse_guesses(call, command)
+    command = await _before_register(call, command)
     with TellingOfOtherDisks(call, command.volumes):
-        try:
-            return await _commit_register(call, command, facts)
-        except ApiError as error:
-            error.text = registers.with_advice(call, error.text)
-            raise
+        return await _commit_register(call, command, facts)
 
 
 async def _deregister(call: http.Call) -> http.Reply:
@@ -69,12 +60,27 @@ async def _deregister(call: http.Call) -> http.Reply:
 # The steps of the two writes.
 
 
+async def _before_register(call: http.Call, command: RegisterVolumes) -> RegisterVolumes:
+    """Adapt the command to servers that aren't upgraded yet, and refuse a guess at secrets. Raises ApiError."""
+    if not call.service.registry.state.has(levels.LEFT_OUT_STAYS):
+        command = await registers.for_older_members(call, command)
+        if call.query.flag(registers.EMPTY_REMOVES.name):
+            await call.barrier()
+            registers.refuse_early_removals(call.service.registry.state, command)
+    await hidden.refuse_guesses(call, command)
+    return command
+
+
 async def _commit_register(call: http.Call, command: RegisterVolumes, facts: FactsByVolume) -> http.Reply:
-    state = call.service.registry.state
-    read_at = cas.read_at(call, [(volume.namespace, volume.id) for volume in command.volumes])
-    if registering.asks_plugins(state, command):
-        return await registering.register(call, command, facts, read_at)
-    done = await cas.commit(call, command, with_facts(_NOT_TOO_LARGE, facts), read_at)
+    """Commit the register, by way of the plugins if they must be asked. A refusal says what the caller can do."""
+    try:
+        read_at = cas.read_at(call, [(volume.namespace, volume.id) for volume in command.volumes])
+        if registering.asks_plugins(call.service.registry.state, command):
+            return await registering.register(call, command, facts, read_at)
+        done = await cas.commit(call, command, with_facts(_NOT_TOO_LARGE, facts), read_at)
+    except ApiError as error:
+        error.text = registers.with_advice(call, error.text)
+        raise
     return done.reply(registered(call, command, [], applied_at=done.index, index=done.index))
 
 
