@@ -4,7 +4,7 @@ contain secrets."""
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 import msgspec
@@ -164,6 +164,7 @@ _ARRIVALS = {
     history_changes.FROM_BACKUP: "created from a backup",
     history_changes.BROUGHT_BACK: "restored",
 }
+_DEPARTURES = {history_changes.DELETED: "deleted with its disk", history_changes.BINNED: "deleted into the bin"}
 _BESIDE = {
     history_changes.PLUGIN_LOST: "can't be mounted: its plugin has no healthy instance",
     history_changes.PLUGIN_BACK: "can be mounted again: its plugin is healthy",
@@ -177,6 +178,21 @@ _SERVICE_STATES = {
     service_states.MAINTENANCE: "its service went into maintenance",
     "": "taken from its service",
 }
+_NOTES: dict[str, Callable[[str, str, int], str]] = {
+    history_changes.CONDITION: lambda old, new, cause: (
+        f"abnormal, says its plugin: {new}" if new else "normal again, says its plugin"
+    ),
+    history_changes.SNAPSHOT_NAME: lambda old, new, cause: (
+        f"snapshot {new} taken" if new else f"snapshot {old} deleted"
+    ),
+    history_changes.BACKUP_NAME: lambda old, new, cause: f"backup {new} made" if new else f"backups deleted: {old}",
+    history_changes.COPIES: lambda old, new, cause: _with_cause(
+        f"current on {new}" if new else "no copy is known to be current", cause
+    ),
+    history_changes.SERVICE_STATE: lambda old, new, cause: _SERVICE_STATES[new],
+}
+"""Some changes only note a text that isn't in the volume's row. By that text's name, these functions describe such a
+change from the old text, the new text and the change's cause."""
 _LONGEST_VALUE = 60
 """A text shows at most so many characters of a value."""
 
@@ -213,87 +229,68 @@ def change_words(change: history_changes.Change, state: State | None = None) -> 
 
     Without `state`, the text names allocations in place of their users, as programs know it from earlier releases.
     """
-    if change.fields and change.fields[0].name == history_changes.FAILURE:
+    first = change.fields[0] if change.fields else None
+    if first and first.name == history_changes.FAILURE:
         return history_changes.failure_in(change)
-    if backup := history_changes.backup_in(change):
-        if state is not None:
-            return f"{'created from' if change.came else 'reverted to'} backup {backup}"
-        unnamed = tuple(moved for moved in change.fields if moved.name != history_changes.BACKUP_NAME)
-        return f"{change_words(msgspec.structs.replace(change, fields=unnamed))}: {backup}"
-    if source := history_changes.source_in(change):
-        if state is not None:
-            return f"{_ARRIVALS.get(change.cause, 'created')} from {source}" if change.came else f"reverted to {source}"
-        unnamed = tuple(moved for moved in change.fields if moved.name != history_changes.SOURCE)
-        return change_words(msgspec.structs.replace(change, fields=unnamed))
-    if change.cause in _BESIDE and not (change.fields or change.came or change.gone):
-        return _BESIDE[change.cause]
-    if (
-        change.fields
-        and change.fields[0].name == history_changes.CONDITION
-        and (said_of_it := history_changes.values(change.fields[0]))
-    ):
-        return f"abnormal, says its plugin: {said_of_it[1]}" if said_of_it[1] else "normal again, says its plugin"
-    if (
-        change.fields
-        and change.fields[0].name == history_changes.SNAPSHOT_NAME
-        and (names := history_changes.values(change.fields[0]))
-    ):
-        return f"snapshot {names[1]} taken" if names[1] else f"snapshot {names[0]} deleted"
-    if (
-        change.fields
-        and change.fields[0].name == history_changes.BACKUP_NAME
-        and (names := history_changes.values(change.fields[0]))
-    ):
-        return f"backup {names[1]} made" if names[1] else f"backups deleted: {names[0]}"
-    if (
-        change.fields
-        and change.fields[0].name == history_changes.COPIES
-        and (hosts := history_changes.values(change.fields[0]))
-    ):
-        text = f"current on {hosts[1]}" if hosts[1] else "no copy is known to be current"
-        return f"{text} ({CAUSES[change.cause]})" if change.cause in CAUSES else text
+    if origin := _origin_words(change, state):
+        return origin
+    if first and first.name in _NOTES and (texts := history_changes.values(first)):
+        return _NOTES[first.name](*texts, change.cause)
     if change.came:
         return _ARRIVALS.get(change.cause, "registered")
-    if (
-        change.fields
-        and change.fields[0].name == history_changes.SERVICE_STATE
-        and (states := history_changes.values(change.fields[0]))
-    ):
-        return _SERVICE_STATES[states[1]]
     if change.gone:
-        return {history_changes.DELETED: "deleted with its disk", history_changes.BINNED: "deleted into the bin"}.get(
-            change.cause, "deregistered"
-        )
-    if not change.claims and history_changes.users_in(change):
+        return _DEPARTURES.get(change.cause, "deregistered")
+    if change.cause in _BESIDE and not change.fields:
+        return _BESIDE[change.cause]
+    if not change.claims and (users := history_changes.users_in(change)):
         if state is None:
-            return f"new users of alloc {next(iter(history_changes.users_in(change)))[:8]}"
+            return f"new users of alloc {next(iter(users))[:8]}"
         return f"used by {holders_in(state, change)}"
-    said = []
-    for claims in change.claims[:SHOWN]:
-        users = None if state is None else _users_then(state, change, _claim_in(claims))
-        if (claim := _claim_in(claims)).holder and not any(claims.new):
-            how = "taken away from" if change.cause == history_changes.TAKEN_AWAY else "released by"
-            said.append(f"{how} {named_words(claim)}")
-        else:
-            said.append(claim_words(state, claims.allocation_id, claims.old, claims.new, users))
+    return _update_words(change, state)
+
+
+def _origin_words(change: history_changes.Change, state: State | None) -> str:
+    """Describe a change that gave the volume its data from a backup or another source. Return "" for other changes."""
+    if backup := history_changes.backup_in(change):
+        if state is None:
+            return f"{change_words(_without(change, history_changes.BACKUP_NAME))}: {backup}"
+        return f"{'created from' if change.came else 'reverted to'} backup {backup}"
+    if source := history_changes.source_in(change):
+        if state is None:
+            return change_words(_without(change, history_changes.SOURCE))
+        return f"{_ARRIVALS.get(change.cause, 'created')} from {source}" if change.came else f"reverted to {source}"
+    return ""
+
+
+def _without(change: history_changes.Change, name: str) -> history_changes.Change:
+    return msgspec.structs.replace(change, fields=tuple(moved for moved in change.fields if moved.name != name))
+
+
+def _update_words(change: history_changes.Change, state: State | None) -> str:
+    """Describe the claims and the fields that have changed, and add the proof of a fence or else the cause."""
+    said = [_moved_claim_words(change, moved, state) for moved in change.claims[:SHOWN]]
     if len(change.claims) > SHOWN:
         said.append(f"{len(change.claims) - SHOWN} claims more")
-    untold = (
-        (history_changes.PROOF, history_changes.USERS, "access_mode", "attachment_mode")
-        if said
-        else (history_changes.PROOF, history_changes.USERS)
-    )
-    moved = [field for field in change.fields if field.name not in untold]
-    if moved:
-        said.append("updated: " + ", ".join(map(_field_words, moved)))
-    text = "; ".join(said) or "updated"
-    if (
-        change.fields
-        and change.fields[-1].name == history_changes.PROOF
-        and (proof := history_changes.values(change.fields[-1]))
-    ):
+    untold = (history_changes.PROOF, history_changes.USERS, *(("access_mode", "attachment_mode") if said else ()))
+    if fields := [field for field in change.fields if field.name not in untold]:
+        said.append("updated: " + ", ".join(map(_field_words, fields)))
+    text, last = "; ".join(said) or "updated", change.fields[-1] if change.fields else None
+    if last and last.name == history_changes.PROOF and (proof := history_changes.values(last)):
         return f"{text} ({proof[1]})"
-    return f"{text} ({CAUSES[change.cause]})" if change.cause in CAUSES else text
+    return _with_cause(text, change.cause)
+
+
+def _moved_claim_words(change: history_changes.Change, moved: history_changes.ClaimMoved, state: State | None) -> str:
+    claim = _claim_in(moved)
+    if claim.holder and not any(moved.new):
+        how = "taken away from" if change.cause == history_changes.TAKEN_AWAY else "released by"
+        return f"{how} {named_words(claim)}"
+    users = None if state is None else _users_then(state, change, claim)
+    return claim_words(state, moved.allocation_id, moved.old, moved.new, users)
+
+
+def _with_cause(text: str, cause: int) -> str:
+    return f"{text} ({CAUSES[cause]})" if cause in CAUSES else text
 
 
 def cause_words(change: history_changes.Change) -> str:
