@@ -128,36 +128,40 @@ class RefreshView(View):
     servers: list[str]
 
 
-def joining_routes(
-    authority: Callable[[], Authority | None], pin: Callable[[], bytes], handover: Callable[[], Handover]
-) -> tuple[http.Route, ...]:
-    """Make the routes for joining. `authority` returns None unless the server has HTTPS, and `pin` returns the
-    fingerprint of the authority that signed the server's certificate."""
+class _Joining:
+    """Answers the requests of `joining_routes`. Its dependencies are functions, because a reload can change them."""
 
-    def present() -> Authority:
-        if (found := authority()) is None:
+    def __init__(
+        self, authority: Callable[[], Authority | None], pin: Callable[[], bytes], handover: Callable[[], Handover]
+    ) -> None:
+        self._authority = authority
+        self._pin = pin
+        self._handover = handover
+
+    def _present(self) -> Authority:
+        if (found := self._authority()) is None:
             raise ApiError(400, "machines join by token only over HTTPS: this server has no tls_http")
         return found
 
-    def signing_pin() -> bytes:
-        """Return the fingerprint of the authority that signs for joining machines. This may differ from `pin`: after
+    def _signing_pin(self) -> bytes:
+        """Return the fingerprint of the authority that signs for joining machines. This may differ from `_pin`: after
         the authority's key was replaced, this server keeps its earlier certificate for up to a minute."""
-        signing = present()
+        signing = self._present()
         if signing.key_file is None:
-            return pin()
+            return self._pin()
         with _files():
             return fingerprint(signing.signer(_now())[0])
 
-    def check_token(call: http.Call) -> None:
+    def _check_token(self, call: http.Call) -> None:
         """Refuse a join token whose authority was replaced. The state machine can't check that, because the authority
         is kept in files."""
         state = call.service.registry.state
         token = call.caller.rights(state).token
         if token is None or token.type not in (joining_commands.SERVER_TYPE, *joining_commands.NODE_TYPES):
             return  # A management token needs no check, and the command itself refuses all other tokens.
-        signing = present()
+        signing = self._present()
         if uuid.UUID(token.accessor_id).version == 5:
-            is_replaced = token.accessor_id != _token_accessor(signing_pin(), token.secret_hash)
+            is_replaced = token.accessor_id != _token_accessor(self._signing_pin(), token.secret_hash)
         # A token of 0.2.0 doesn't name its authority, so its age is compared with the authority's.
         elif signing.key_file is not None:
             with _files():
@@ -168,18 +172,18 @@ def joining_routes(
         if is_replaced:
             raise ApiError(403, "this join token is of an authority that was replaced")
 
-    def trusted(call: http.Call) -> http.Reply:
+    def trusted(self, call: http.Call) -> http.Reply:
         with _files():
-            return http.Reply(json=http.Json(encode(AuthorityView(present().trusted(), int(time.time())))))
+            return http.Reply(json=http.Json(encode(AuthorityView(self._present().trusted(), int(time.time())))))
 
-    async def make_token(call: http.Call) -> http.Reply:
+    async def make_token(self, call: http.Call) -> http.Reply:
         http.must_be_on(call)
         body = _read(call, _TOKEN, optional="Without")
-        present()
+        self._present()
         if body["TTL"] > LONGEST_TTL:
             raise http.InvalidBody("TTL: at most 100 years")
         secret_hash, without = draw(call), tuple(body.get("Without") or ())
-        fields = (_token_accessor(signing_pin(), secret_hash), secret_hash, body["Role"], body["TTL"])
+        fields = (_token_accessor(self._signing_pin(), secret_hash), secret_hash, body["Role"], body["TTL"])
         done = await http.commit(
             call,
             joining_commands.PutLimitedJoinToken(*fields, without)
@@ -191,16 +195,16 @@ def joining_routes(
         if row is None:
             why = "the token was shown in an earlier answer, or has been revoked since: make another"
             return done.reply_without_row(call, why, index_only=True)
-        token = JoinToken(body["Role"], call.drawn[0], pin(), tuple(_servers(call)))
+        token = JoinToken(body["Role"], call.drawn[0], self._pin(), tuple(_servers(call)))
         view = JoinTokenView(row.accessor_id, go_time(access.expiration_date(row)), token.role, token.text())
         return done.reply(http.Json(encode(view)), index_only=True)
 
-    async def join_server(call: http.Call) -> http.Reply:
+    async def join_server(self, call: http.Call) -> http.Reply:
         http.must_be_on(call)
-        body, signing = _read(call, _SERVER), present()
+        body, signing = _read(call, _SERVER), self._present()
         name = _name(body)
         await call.barrier()
-        check_token(call)
+        self._check_token(call)
         if any(server.name.lower() == name.lower() for server in call.service.registry.cluster().servers):
             remove = command_line("node replace" if _is_dead_host(call, name) else "server remove", name)
             text = f"{name} is a member already: choose another --name, or, if its disk is lost, run `{remove}` first"
@@ -208,7 +212,7 @@ def joining_routes(
         with _files():
             key = signing.key(_now())
         try:
-            handed_on = handover()
+            handed_on = self._handover()
         except OSError as error:
             raise ApiError(503, f"a server can't read what it must hand on: {error}") from None
         done = await http.commit(
@@ -217,12 +221,12 @@ def joining_routes(
         view = JoinedServerView(key, handed_on, signing.region, _servers(call))
         return done.reply(http.Json(encode(view)), index_only=True)
 
-    async def join_node(call: http.Call) -> http.Reply:
+    async def join_node(self, call: http.Call) -> http.Reply:
         http.must_be_on(call)
-        body, signing = _read(call, _NODE), present()
+        body, signing = _read(call, _NODE), self._present()
         name, id = _name(body), body["NodeID"]
         await call.barrier()
-        check_token(call)
+        self._check_token(call)
         others = (node for node in call.service.registry.state.nodes() if node.id != id)
         if namesake := next((node for node in others if node.name.lower() == name.lower()), None):
             purge = command_line("node replace" if _is_dead_host(call, name) else "node remove", namesake.name)
@@ -241,13 +245,13 @@ def joining_routes(
         done = await http.commit(call, command)
         return done.reply(http.Json(encode(JoinedNodeView(certificate, _servers(call)))), index_only=True)
 
-    async def add_class(call: http.Call) -> http.Reply:
-        check_token(call)
+    async def add_class(self, call: http.Call) -> http.Reply:
+        self._check_token(call)
         return (await http.commit(call, AddStorageClass(call.path_id("missing plugin ID")))).reply()
 
-    async def refresh(call: http.Call) -> http.Reply:
+    async def refresh(self, call: http.Call) -> http.Reply:
         http.must_be_on(call)
-        old, signing = http.read_json(call.body, _REFRESH).get("Certificate"), present()
+        old, signing = http.read_json(call.body, _REFRESH).get("Certificate"), self._present()
         if not call.caller.node_id:
             raise ApiError(400, "only a node has something to refresh: ask with its secret")
         certificate = fault = ""
@@ -264,6 +268,13 @@ def joining_routes(
         pause = min(pause, LONGEST_PAUSE, signing.lifetime.total_seconds() / 10)
         return http.Reply(json=http.Json(encode(RefreshView(pause, certificate, fault, servers))))
 
+
+def joining_routes(
+    authority: Callable[[], Authority | None], pin: Callable[[], bytes], handover: Callable[[], Handover]
+) -> tuple[http.Route, ...]:
+    """Make the routes for joining. `authority` returns None unless the server has HTTPS, and `pin` returns the
+    fingerprint of the authority that signed the server's certificate."""
+    joining = _Joining(authority, pin, handover)
     return http.routes_of(
         (
             http.Local(
@@ -273,7 +284,7 @@ def joining_routes(
                 summary="The certificates of the cluster's authorities, for a machine that has a fingerprint of one",
                 answer=AuthorityView,
                 statuses=(503,),
-                reply=trusted,
+                reply=joining.trusted,
                 is_costly=True,
             ),
             http.Write(
@@ -283,7 +294,7 @@ def joining_routes(
                 body=_TOKEN,
                 answer=JoinTokenView,
                 statuses=(409,),
-                reply=make_token,
+                reply=joining.make_token,
             ),
             http.Write(
                 route="PUT /v1/join/server",
@@ -294,7 +305,7 @@ def joining_routes(
                 body=_SERVER,
                 answer=JoinedServerView,
                 statuses=(409,),
-                reply=join_server,
+                reply=joining.join_server,
             ),
             http.Write(
                 route="PUT /v1/join/node",
@@ -305,7 +316,7 @@ def joining_routes(
                 body=_NODE,
                 answer=JoinedNodeView,
                 statuses=(409,),
-                reply=join_node,
+                reply=joining.join_node,
             ),
             http.Write(
                 route="PUT /v1/join/class/{id}",
@@ -314,7 +325,7 @@ def joining_routes(
                 before_body=lambda call, state, rights: may_add(rights),
                 denial="a join token for nodes, or a management token",
                 statuses=(409,),
-                reply=add_class,
+                reply=joining.add_class,
             ),
             http.Admin(
                 route="PUT /v1/join/refresh",
@@ -324,7 +335,7 @@ def joining_routes(
                 summary="The servers' addresses, and a new certificate for the calling node if one is due",
                 body=_REFRESH,
                 answer=RefreshView,
-                reply=refresh,
+                reply=joining.refresh,
                 quiet=True,
             ),
         )
