@@ -292,24 +292,11 @@ DELETE = http.Write(
     takes_secrets=True,
     reply=lambda call: _destroy(call, kept_commands.DeleteKept),
 )
-EMPTY_BIN = http.Write(
+EMPTY_BIN = replaced(
+    DELETE,
     route="DELETE /v1/volume/csi/{id}/bin",
     name="emptyBin",
-    before_body=lifecycle_volumes.may_change,
-    denial=lifecycle_volumes.WRITES,
     summary="Destroy the disk of a volume in the bin now",
-    answer=lifecycle_volumes.BegunView,
-    parameters=(
-        http.IF,
-        http.NAMESPACE,
-        EXTERNAL_ID,
-        lifecycle_volumes.DESPITE_SNAPSHOTS,
-        DETACH,
-        http.WAIT,
-        *http.READS,
-    ),
-    statuses=(404, 501, 502),
-    takes_secrets=True,
     reply=lambda call: _destroy(call, kept_commands.EmptyBin),
 )
 FORGET = http.Write(
