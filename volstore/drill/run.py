@@ -182,7 +182,7 @@ def carried_out(ended_early: str) -> Check:
     return Check("The drill was carried out", not ended_early, ended_early or "every step")
 
 
-# The run.
+# Carries a drill out: puts load on the cluster, and causes and heals the scenario's faults.
 
 
 LEADER_WITHIN = 30.0

@@ -252,7 +252,8 @@ def checked_service(
     if not on_volume and shutil.which(command[0]) is None:
         complain(f"Error: there is no program {command[0]}")
         raise click.exceptions.Exit(NOT_FOUND)
-    if not on_volume and not user:  # Another user may have a plugin of their own.
+    # Docker also looks for its Compose plugin in the home directory, so this check says nothing about another user.
+    if not on_volume and not user:
         _check_compose(command)
     for place in places:
         _check_mount_point(place)

@@ -123,7 +123,8 @@ def is_whole(seen: Seen) -> bool:
 def _as_primary(orders: Orders, seen: Seen, granted: str) -> Step:
     if seen.frozen:
         if not agrees(drbd.FENCE_PEER, granted):
-            # A barred primary is left standing alone once its peer has reached it again.
+            # A primary's secret is wrong on purpose (rule 15), so DRBD goes to StandAlone when the peer reaches it
+            # again. That shows that the peer is back, and so the primary may connect while the servers stay silent.
             may_connect = (
                 seen.unheard and seen.connection == drbd.STANDALONE and not (orders.apart or orders.pair.ousted)
             )
