@@ -135,7 +135,7 @@ class ModelAgent:
 
     def __init__(self, host):
         self._host, self._requests, self._lines, self._changed = host, [], asyncio.Queue(), asyncio.Event()
-        self._line = {"Kind": "turn", "Text": "", "Turn": 0, "TakesStanding": True, "IsService": True, "Relief": "b"}
+        self._line = {"Kind": "turn", "Text": "", "Turn": 0, "State": "running", "IsService": True, "Relief": "b"}
         self._taken = None
         self.silent, self.refusing, self.confirmation, self.standing = set(), set(), {}, {}
 

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from volstore.linux.engines.compose import ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL, Project
+from volstore.protocol.offers import ServiceRecord
 from volstore.run import compose, images, plans
 from volstore.run.engines import Engines
 from volstore.run.service import News
@@ -116,5 +117,5 @@ async def test_an_image_with_the_holders_content_is_reported_under_the_holders_i
 
     holder, standby = News(), News()
     assert await id_on_host(holder, "a" * 64) == "a" * 64
-    standby.contents = {digest: id for id, digest in holder.digests.items()}
+    standby.record = ServiceRecord(contents={digest: id for id, digest in holder.digests.items()})
     assert await id_on_host(standby, "b" * 64, **difference) == ("a" if is_same else "b") * 64

@@ -89,7 +89,7 @@ class Barrier:
             members.named.update(started)
             members.own.update(started)
             self._label = "" if started else self._label
-        may_have_some = news.is_service and (members.engines_named or news.holders_images or suspects)
+        may_have_some = news.is_service and (members.engines_named or news.record.holders_images or suspects)
         if not (members.is_volume_asked_for or may_have_some):
             return
         found = {each.container for each in own.other_writers()}

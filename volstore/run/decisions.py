@@ -15,7 +15,8 @@ from volstore.protocol.service_states import MAINTENANCE, RUNNING, STOPPED
 class Situation(NamedTuple):
     """What a turn knows at one moment.
 
-    - `state` and `ending` are as in `News`. `is_taken` says that the node agent wants a volume back.
+    - `state` is as in `ServiceRecord`, and `ending` as in `News`. `is_taken` says that the node agent wants a volume
+      back.
     - `is_unsettled` says that the host has stood still, and no server has said yet that it wasn't fenced.
     - `has_failed` says that a check, the barrier or a task of the turn has failed.
     - `is_clear` says that the barrier has found no other writer since the last command or maintenance.

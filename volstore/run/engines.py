@@ -150,7 +150,7 @@ class Engines:
             except OSError, ValueError, LookupError, TypeError:  # A container's image may have been deleted.
                 return id
             news.digests[id] = hashlib.sha256(json.dumps(content).encode()).hexdigest()[:32]
-        return news.contents.get(news.digests[id], id)
+        return news.record.contents.get(news.digests[id], id)
 
     async def is_declared(self, each: Facts) -> bool:
         """Return whether the Compose files from which a container was made start its part without a profile."""

@@ -32,11 +32,11 @@ class Expectations:
         self._service, self._news, self._members = service, news, members
         # The servers have compared a Compose file already, and let its owner change it.
         is_unchecked = news.is_service and members.engines_named and not news.planned_mounts
-        self.volumes = sorted(service.paths.keys() & news.mounted) if is_unchecked else []
+        self.volumes = sorted(service.paths.keys() & news.record.mounted) if is_unchecked else []
         """The volumes that the last holder's containers had, and that this turn's haven't yet been seen to have."""
-        self._places = {at[1:]: source for at, source in news.places.items() if at[:1] == ":"}
-        self._images = news.holders_images
-        self._digests = list(news.holders_digests) if news.key else None
+        self._places = {at[1:]: source for at, source in news.record.places.items() if at[:1] == ":"}
+        self._images = news.record.holders_images
+        self._digests = list(news.record.holders_digests) if news.record.key else None
         self._is_single = bool(images.named_in(service.command))
         """Whether the command is a `docker run` or `podman run`."""
         self._clock = asyncio.get_running_loop().time
@@ -74,7 +74,7 @@ class Expectations:
             held_images=self._images.values(),
             # What a project reports of its mounts doesn't say whether a local volume hid a part of them.
             is_guarded=not (is_equal or service.may_differ or news.project),
-            accepted=news.accepted,
+            accepted=news.record.accepted,
         )
         verdict = placement.verdict_on(view)
         if verdict is not None and is_equal and not set(verdict.lacking) <= set(declared or ()):
@@ -117,7 +117,7 @@ class Expectations:
         serving = (words for words in command_lines if images.short_name(*images.named_in(words)) in here)
         self._clients = {words: self._clients.get(words, now) for words in serving}
         volume, is_overdue = self.volumes[0], now - min(self._clients.values(), default=now) >= CLIENT_SECONDS
-        if placement.unmounted(volume) in news.accepted:
+        if placement.unmounted(volume) in news.record.accepted:
             self.volumes, news.verdict = self.volumes[1:], None
         elif is_overdue and not self._are_declarations_equal():
             self._give_up(volume)

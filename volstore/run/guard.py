@@ -79,7 +79,8 @@ class Guard:
 
         def is_guarded() -> bool:
             has_others = news.project is not None and bool(news.project.volumes)
-            return not (news.is_fenced or has_others or any(news.frozen.get(volume, True) for volume in self._volumes))
+            may_be_frozen = any(news.offer.frozen.get(volume, True) for volume in self._volumes)
+            return not (news.is_fenced or has_others or may_be_frozen)
 
         while await news.until(lambda: news.may_be_fenced) and is_guarded():
             async with news.beside(self._confirm()) as confirming:

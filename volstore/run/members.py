@@ -103,7 +103,7 @@ class Members:
             return True
         if news.project is not None:
             # A part may wait for another part for minutes, but the last holder has had its image too.
-            is_expected = news.holders_images.get(each.image) == each.image_id
+            is_expected = news.record.holders_images.get(each.image) == each.image_id
             return has_come or is_expected or self._service.compose is not None
         spelled = self._spelled_images()
         return has_come and not self.is_labelled and (not spelled or images.bare_name(each.image) in spelled)
@@ -132,7 +132,7 @@ class Members:
         """Return whether a container's image is no version of any image that the service is known to have."""
         news = self._news
         names = (*self._seen_images(), *(self._declared_images() or ()))
-        ids = (*news.holders_images.values(), *news.images.values(), *news.contents.values())
+        ids = (*news.record.holders_images.values(), *news.images.values(), *news.record.contents.values())
         known = {*map(images.bare_name, names), *ids} - {""}
         return decisions.is_companion(images.bare_name(each.image), each.image_id, known, is_in_doubt=is_in_doubt)
 
@@ -140,7 +140,7 @@ class Members:
         return images.bare_name(each.image) in map(images.bare_name, self._declared_images() or ())
 
     def _seen_images(self) -> list[str]:
-        return [*self._news.own_images, *self._news.holders_images, *self._news.used]
+        return [*self._news.own_images, *self._news.record.holders_images, *self._news.used]
 
     def _declared_images(self) -> Collection[str] | None:
         """Return all images that the command and its hook start, or None if they aren't all known."""

@@ -50,7 +50,7 @@ class Readiness:
 
     async def _look(self) -> None:
         news, program = self._news, self._service.command[0]
-        wanted, occasion, daemon = news.holders_images, self._occasion(), containers.docker_daemon()
+        wanted, occasion, daemon = news.record.holders_images, self._occasion(), containers.docker_daemon()
         # During a turn the Compose file may lie on the volume, where reading it could keep the volume from leaving.
         doubt = "" if news.has_turn else await self._read_project()
         news.scripts = news.scripts if news.has_turn else clients.scripts_of(self._service)
@@ -73,7 +73,7 @@ class Readiness:
     def _occasion(self) -> object:
         """A change of this value calls for a new look."""
         news = self._news
-        return news.holders_images, news.turn, news.is_queued, news.has_turn
+        return news.record.holders_images, news.turn, news.is_queued, news.has_turn
 
     async def _rehearse(self) -> str:
         """Return why the command wouldn't start on this host now, or ""."""

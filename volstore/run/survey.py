@@ -191,7 +191,7 @@ class Survey:
         self._running.listed_at, self._is_known = asked_at, True
         self._note_mounts()
         # A container of an earlier turn may merely be waiting for another container.
-        waiting = [_Record(each) for each in own if news.holders_images.get(each.image) == each.image_id]
+        waiting = [_Record(each) for each in own if news.record.holders_images.get(each.image) == each.image_id]
         earlier = self._parts if self._members.are_declared or not own else {}
         latest = {self._part_of(record.facts): record for record in (*waiting, *earlier.values(), *self._own)}
         self._parts = {part: each for part, each in latest.items() if not news.parts or part in news.parts}
@@ -279,8 +279,8 @@ class Survey:
         if own:
             parts = [record.facts for record in (*self._parts.values(), *own)]
             news.used = {each.image: each.image_id for each in parts}
-            if now - self._began_at < FRESH_SECONDS and news.used.items() <= news.holders_images.items():
-                news.used = news.holders_images  # The other containers may not have been made yet.
+            if now - self._began_at < FRESH_SECONDS and news.used.items() <= news.record.holders_images.items():
+                news.used = news.record.holders_images  # The other containers may not have been made yet.
             news.mounts = {at: what for each in parts for at, what in self._data_of(each).items()}
             news.containers = [(record.facts, record.shown) for record in own if record.shown is not None]
         trouble = next(filter(None, (troubles.trouble_of(self._life_of(record)) for record in own)), "")
@@ -319,7 +319,7 @@ class Survey:
             if each.container in running:
                 layer.look(running[each.container], self._clock(), placement.is_scratch)
             finding = f"{IN_LAYER} {' '.join(layer.places())}"[:LONGEST_ITEM]
-            if layer.files and finding not in news.accepted:
+            if layer.files and finding not in news.record.accepted:
                 text = layer.advice(each.container, each.name, each.mounts, next(iter(self._volumes)), maintain)
                 news.in_layer = placement.Verdict(text, would_delete=True, finding=finding)
 

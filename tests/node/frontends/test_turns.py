@@ -12,6 +12,7 @@ from volstore.node.frontends.claimed import Claimed
 from volstore.node.frontends.turns import FAILING_SECONDS, ServiceTurns, run_of
 from volstore.node.frontends.unfinished import UnfinishedServices
 from volstore.node.holds.hold_store import RUN, Hold, HoldKey
+from volstore.protocol.offers import fields_of
 from volstore.protocol.service_events import KEPT
 from volstore.protocol.volume_users import HOLD_SUFFIX
 from volstore.protocol.work import ATTACHED, Inventory, Service, Standby
@@ -162,3 +163,27 @@ async def test_a_compose_file_that_is_read_during_the_search_is_compared_before_
 
     host.search.side_effect = search
     assert "have yet to compare" in (await host.turns.next_update(host.run, row_of("holding"))).text
+
+
+async def test_a_run_is_told_what_the_servers_know_under_the_names_that_the_last_release_reads(tmp_path):
+    known = {"images": {"pg": "1"}, "contents": {"digest": "1"}, "places": {":/data": "v"}, "command_key": "key"}
+    known |= {"mounted": ("v",), "declared": ("command", ""), "accepted": ("empty",), "state": "maintenance"}
+    host = Host(tmp_path, holds=[left_hold(tmp_path)], Turn=3)
+    update = await host.turns.next_update(host.run, row_of("holding", relief="b", **known))
+    assert fields_of(update.offer) == {
+        "Turn": 3,
+        "Adopt": {"v": "left"},
+        "InPlace": True,
+        "IsService": True,
+        "Frozen": {},
+        "TakesStanding": True,
+        "Images": {"pg": "1"},
+        "Contents": {"digest": "1"},
+        "Places": {":/data": "v"},
+        "Key": "key",
+        "Relief": "b",
+        "Mounted": ("v",),
+        "Declared": ("command", ""),
+        "Accepted": ("empty",),
+        "State": "maintenance",
+    }

@@ -37,6 +37,7 @@ from volstore.node.holds.holds import Holds
 from volstore.node.holds.refused import SYSTEMD, RefusalKeeper, Use
 from volstore.node.holds.stopping import Stopping
 from volstore.node.work import is_hold
+from volstore.protocol.offers import fields_of
 from volstore.protocol.work import READ
 
 LONGEST_LINE = 64 * 1024
@@ -355,7 +356,8 @@ async def _say_all(updates: AsyncGenerator[Update], writer: asyncio.StreamWriter
             async for update in updates:
                 last = update.text
                 kinds.add(update.kind)
-                await _say(writer, {"Kind": update.kind, "Text": update.text, **(update.details or {})})
+                more = {} if update.offer is None else fields_of(update.offer)
+                await _say(writer, {"Kind": update.kind, "Text": update.text, **more})
     except RequestFailed as error:
         await _say(writer, {"Failed": str(error)})
     else:
