@@ -57,8 +57,8 @@ def holds(*, taken="", cut_off=False, closed="", stays=True, lives=True, shows=T
     ],
 )
 async def test_a_run_learns_whether_another_host_may_have_its_volume_already(facts, kind):
-    assert (bool(holds(**facts)._why_over(HOLD)), holds()._why_over(HOLD)) == (True, "")
-    assert [update.kind async for update in holds(**facts).watch(KEY)] == [kind]
+    assert (bool(holds(**facts).losses._why_over(HOLD)), holds().losses._why_over(HOLD)) == (True, "")
+    assert [update.kind async for update in holds(**facts).losses.watch(KEY)] == [kind]
 
 
 @pytest.mark.parametrize(
@@ -68,13 +68,13 @@ async def test_a_run_learns_whether_another_host_may_have_its_volume_already(fac
 async def test_a_command_is_killed_only_after_a_fence_or_the_death_of_its_run(monkeypatch, facts, is_killed):
     killed = []
     monkeypatch.setattr(hold_users, "empty_cgroup", killed.append)
-    assert (holds(**facts)._must_go(HOLD), killed) == ((0, [HOLD.cgroup]) if is_killed else (None, []))
+    assert (holds(**facts)._sweeping._must_go(HOLD), killed) == ((0, [HOLD.cgroup]) if is_killed else (None, []))
 
 
 @pytest.mark.parametrize("facts", [{"taken": "fenced"}, {"released": True}, {"stays": False}, {"usable": False}])
 async def test_no_hold_begins_on_a_volume_that_is_leaving(facts):
     with pytest.raises(RequestFailed, match=r"is being (taken away|unmounted)"):
-        await holds(**facts)._begin(HOLD)
+        await holds(**facts).taking._begin(HOLD)
 
 
 @pytest.mark.parametrize("facts", [{}, {"taken": "fenced"}, {"released": True}])
@@ -84,7 +84,7 @@ async def test_a_job_lets_go_of_a_volume_that_is_leaving(facts):
 
 async def test_no_hold_begins_on_a_replicated_disk_that_is_closed():
     with pytest.raises(RequestFailed, match="it is frozen"):
-        await anext(holds(closed="it is frozen")._until_open(wanted_by(claim()), ID, deadline=0))
+        await anext(holds(closed="it is frozen").taking._until_open(wanted_by(claim()), ID, deadline=0))
 
 
 @pytest.mark.parametrize(
@@ -98,7 +98,7 @@ async def test_no_hold_begins_on_a_replicated_disk_that_is_closed():
     ],
 )
 async def test_a_hold_shares_only_a_claim_that_stays_and_has_its_mode(facts, mode, exact, shares):
-    assert (holds(**facts)._choose(wanted_by(claim(mode=mode)), exact=exact) == ID) == shares
+    assert (holds(**facts).taking._choose(wanted_by(claim(mode=mode)), exact=exact) == ID) == shares
 
 
 def shared(id=ID, *, used=False, ended=False):
@@ -157,15 +157,15 @@ async def test_a_release_that_a_new_hold_takes_back_is_not_sent():
 async def test_a_hold_is_stored_before_its_path_is_bound_in_its_mode(read_only):
     host, deeds, hold = holds(shows=False), Mock(), replace(HOLD, read_only=read_only)
     deeds.attach_mock(AsyncMock(), "bind")
-    host._store.write, host._paths.bind = deeds.write, deeds.bind
-    await host._begin(hold)
+    host.taking._store.write, host.taking._paths.bind = deeds.write, deeds.bind
+    await host.taking._begin(hold)
     assert deeds.mock_calls == [call.write(hold), call.bind("/t", "/t", "/data", read_only=read_only)]
-    assert (host.every(), host._must_go(hold)) == ([hold], None)
+    assert (host.every(), host._sweeping._must_go(hold)) == ([hold], None)
 
 
 async def test_a_hold_that_two_containers_have_taken_outlasts_the_first():
     host, hold = holds(), replace(HOLD, key=HoldKey(CONTAINER, "engine", "default", "v"), path="", cgroup="")
-    await host._begin(hold)
-    await host._begin(hold)
-    host.end(hold.key)
+    await host.taking._begin(hold)
+    await host.taking._begin(hold)
+    host.ending.end(hold.key)
     assert host.get(hold.key) == hold

@@ -10,7 +10,8 @@ from volstore.node.holds import hold_users
 from volstore.node.holds.hold_paths import HoldPaths
 from volstore.node.holds.hold_store import CONTAINER, Hold, HoldKey
 from volstore.node.holds.hold_table import HoldTable
-from volstore.node.holds.holds import STARTING_SECONDS, UNUSED_SECONDS, Holds
+from volstore.node.holds.holds import Holds
+from volstore.node.holds.unused_holds import STARTING_SECONDS, UNUSED_SECONDS
 
 
 def hold(id, **fields):
@@ -33,7 +34,8 @@ def holds_of(*stored):
     began = asyncio.get_running_loop().time()
 
     def search(seconds, *, users):
-        holds._end_surplus(holds.every(), {"/t": users}, began + seconds)
+        for unused in holds._unused._left_over(holds.every(), {"/t": users}, began + seconds, is_closing=False):
+            holds.ending.drop(unused)
         return [left.key.id for left in holds.every()]
 
     return holds, search
@@ -43,7 +45,7 @@ def holds_of(*stored):
 async def test_a_hold_that_a_killed_engine_left_ends_with_the_last_user_also_if_a_search_still_counts_that(stored):
     holds, search = holds_of(*stored)
     search(0, users=1)
-    holds.end(stored[-1].key)
+    holds.ending.end(stored[-1].key)
     assert search(80, users=1)
     assert search(81, users=0) == []
 

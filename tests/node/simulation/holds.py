@@ -322,7 +322,9 @@ class HoldsWorld(World):
             self.later(self.draw.choice((0.1, 2.0, 10.0, 100.0)), lambda: self._stop(computer, site, user))
 
         wanted = replace(wanted, path=path, read_only=wanted.read_only and kind != CONTAINER)
-        self._ask(computer, holds.take(user.key, wanted, owner=None if kind == CONTAINER else user.process), taken)
+        self._ask(
+            computer, holds.taking.take(user.key, wanted, owner=None if kind == CONTAINER else user.process), taken
+        )
 
     def _stop(self, computer: Computer, site: Site, user: User) -> None:
         if user not in site.users:
@@ -330,7 +332,7 @@ class HoldsWorld(World):
         self.note(computer.name, f"{user.key} stops")
         self.die(site, user)
         if site.holds is not None and self.draw.random() < 0.8:
-            steps = site.holds.end_and_wait(user.key, at_once=user.key.kind == RUN, wait=60)
+            steps = site.holds.ending.end_and_wait(user.key, at_once=user.key.kind == RUN, wait=60)
             self._ask(computer, steps, lambda last: None)
 
     def die(self, site: Site, user: User) -> None:
@@ -346,7 +348,7 @@ class HoldsWorld(World):
             self.later(30.0, lambda: self._power_on(computer))
 
         site.closing = True
-        self._ask(computer, site.holds.release_all(25), off)
+        self._ask(computer, site.holds.releases.release_all(25), off)
 
     def _heal(self) -> None:
         super()._heal()

@@ -129,9 +129,9 @@ class Control:
             case "hold":
                 await self._tell(self._take(asked, writer), reader, writer, asked)
             case "watch-hold":
-                await self._tell(self._holds.watch(self._key(asked)), reader, writer)
+                await self._tell(self._holds.losses.watch(self._key(asked)), reader, writer)
             case "end-hold":
-                updates = self._holds.end_and_wait(
+                updates = self._holds.ending.end_and_wait(
                     self._key(asked), at_once=bool(asked.get("AtOnce")), wait=float(asked.get("Wait", 300))
                 )
                 await self._tell(updates, reader, writer, asked)
@@ -140,7 +140,7 @@ class Control:
             case "hold-has-containers":
                 project = msgspec.convert(asked["Project"], Project) if asked.get("Project") else None
                 known = msgspec.convert(asked.get("Containers", ()), tuple[Container, ...])
-                self._holds.note_containers(self._key(asked), project, known)
+                self._holds.ending.note_containers(self._key(asked), project, known)
                 await _say(writer, {"Done": "noted"})
             case "turn-over" | "report" | "confirm":
                 await self._tell(self._standbys.answer(_wanted(asked), _peer(writer), asked), reader, writer)
@@ -148,7 +148,7 @@ class Control:
                 await _say(writer, {"Done": self._standbys.verdict_on(_wanted(asked))})
             case "release-holds":
                 phases = {"before-engines": self._stopping.before_engines, "last": self._stopping.shut_down}
-                release = phases[asked["Shutdown"]] if asked.get("Shutdown") else self._holds.release_all
+                release = phases[asked["Shutdown"]] if asked.get("Shutdown") else self._holds.releases.release_all
                 await self._tell(release(float(asked.get("Wait", 25))), reader, writer, asked)
             case "unmount" if (key := self._holds.at(str(asked["What"]))) is not None:
                 remedy = "use umount" if key.kind == FSTAB else "stop that"
@@ -182,7 +182,7 @@ class Control:
         """Keep a run in its queue. If the run has containers, block its paths first."""
         if asked.get("HasContainers") and not asked.get("InTurn"):
             for path in filter(None, (wanted.path, *dict(asked.get("Others") or {}).values())):
-                await self._holds.block(str(path))
+                await self._holds.taking.block(str(path))
         async with contextlib.aclosing(self._standbys.stand_by(wanted, owner, asked)) as updates:
             async for update in updates:
                 yield update
@@ -215,7 +215,7 @@ class Control:
         has_containers = key.kind == RUN and bool(asked.get("HasContainers"))
         wanted = dataclasses.replace(wanted, user=user_of_process(key.kind, owner.pid, wanted.path))
         self._standbys.note_hold(wanted, owner)
-        updates = self._holds.take(
+        updates = self._holds.taking.take(
             key, wanted, owner=owner, cgroup=cgroup, addresses=addresses, has_containers=has_containers
         )
         unit = mount_unit_of(owner.pid) if key.kind == FSTAB else ""

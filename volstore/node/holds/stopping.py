@@ -126,8 +126,8 @@ class Stopping:
 
     async def shut_down(self, wait: float) -> AsyncGenerator[Update]:
         """Release the claims of all holds, and stop what still uses their volumes. Raises RequestFailed."""
-        self._holds.close(CLOSED_SECONDS)
-        async with contextlib.aclosing(self._holds.release_all(wait)) as updates:
+        self._holds.releases.close(CLOSED_SECONDS)
+        async with contextlib.aclosing(self._holds.releases.release_all(wait)) as updates:
             stopping = Supervisor()
             stopping.start(self._stop_users(list(self._reconciler.records), wait, strays=True))
             try:
@@ -145,7 +145,7 @@ class Stopping:
         plugins, clock = self._drivers().keys(), asyncio.get_running_loop().time
         deadline = clock() + wait
         if volumes := [key for key in self._reconciler.records if key.plugin_id in plugins]:
-            self._holds.close(CLOSED_SECONDS)
+            self._holds.releases.close(CLOSED_SECONDS)
             stopping = Supervisor()
             stopping.start(self._stop_users(volumes, wait, strays=False))
             try:

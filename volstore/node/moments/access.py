@@ -136,11 +136,13 @@ class VolumeAccess:
         )
         try:
             try:
-                return await stack.enter_async_context(self._holds.for_job(wanted))
+                return await stack.enter_async_context(self._holds.taking.for_job(wanted))
             except RequestFailed as error:
                 if writes or wanted.read_only or error.reason != NEVER:
                     raise
-            return await stack.enter_async_context(self._holds.for_job(dataclasses.replace(wanted, read_only=True)))
+            return await stack.enter_async_context(
+                self._holds.taking.for_job(dataclasses.replace(wanted, read_only=True))
+            )
         except RequestFailed as error:
             if error.reason in (TAKEN, NODE_CLOSED):
                 raise Yielded(str(error)) from None

@@ -151,7 +151,7 @@ class VolumePlugin:
         return HoldKey(CONTAINER, body.id + body.name.removeprefix(volume), self._namespace, volume)
 
     def _unmount(self, body: _Body) -> None:
-        self._holds.end(self._key(body, self._volume_of(body.name)))
+        self._holds.ending.end(self._key(body, self._volume_of(body.name)))
 
     def _directory(self, name: str) -> str:
         volume = self._volume_of(name)
@@ -353,12 +353,12 @@ class VolumePlugin:
                     raise
                 directory = await self._take(key, dataclasses.replace(wanted, read_only=True), owner)
                 if request.by_podman and not _is_read_only_throughout(directory):
-                    self._holds.end(key)
+                    self._holds.ending.end(key)
                     raise _not_for_podman(body.name, volume) from None
         except RequestFailed as failure:
             return self._explained(failure, body.name, by_podman=request.by_podman)
         if answered.is_set() or request.hung_up():
-            self._holds.end(key, linger=RETRY_SECONDS)
+            self._holds.ending.end(key, linger=RETRY_SECONDS)
         return directory
 
     def _explained(self, failure: RequestFailed, name: str, *, by_podman: bool) -> RequestFailed:
@@ -370,7 +370,7 @@ class VolumePlugin:
         return RequestFailed(f"{failure}; `{command}` lets you create it anew", failure.reason)
 
     async def _take(self, key: HoldKey, wanted: WantedMount, owner: hold_users.Process | None) -> str:
-        async with contextlib.aclosing(self._holds.take(key, wanted, owner=owner)) as updates:
+        async with contextlib.aclosing(self._holds.taking.take(key, wanted, owner=owner)) as updates:
             directory = [update.text async for update in updates][-1]
         hold = self._holds.get(key)
         root = self._holds.root_of(hold) if hold is not None and not wanted.read_only else None
@@ -430,7 +430,7 @@ class VolumePlugin:
     async def _delete(self, name: str) -> None:
         """Delete a volume, after waiting for it to leave its node. Raises RequestFailed, Refused and
         RegistryUnavailable."""
-        await self._holds.release_unused(self._namespace, name, CHANGE_SECONDS)
+        await self._holds.releases.release_unused(self._namespace, name, CHANGE_SECONDS)
         parameters = {"namespace": self._namespace, "wait": f"{CHANGE_SECONDS:g}s"}
         path, clock = f"/v1/volume/csi/{segment(name)}", asyncio.get_running_loop().time
         deadline = clock() + CHANGE_SECONDS
