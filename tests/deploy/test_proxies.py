@@ -25,6 +25,10 @@ from tests.process.agents import PLUGIN, until, volume
 from volstore.client import Connection
 from volstore.drill.targets.namespaces import missing
 
+# One process runs all these tests. Several busy clusters at once would starve one another on two cores, and HAProxy
+# would then take their servers for silent.
+pytestmark = pytest.mark.xdist_group("proxies")
+
 LONGEST_WAIT = 10.0
 SERVERS = {f"s{number}": f"10.0.0.{number}" for number in (1, 2, 3)}
 PORTS = {"haproxy": 8646, "haproxy that prefers the leader": 8647, "caddy": 8648}
