@@ -84,19 +84,19 @@ class Lab:
         variables = {name: os.environ[name] for name in ("PATH", "PYTHONDONTWRITEBYTECODE") if name in os.environ}
         return {**variables, "HOME": str(self.directory), "VOLSTORE_ADDR": ",".join(self.servers)}
 
-    def _run(self, arguments, input=""):
+    def _run(self, arguments, input="", timeout=180):
         return subprocess.run(
-            [*self._inside, *arguments], input=input, capture_output=True, text=True, timeout=180,
+            [*self._inside, *arguments], input=input, capture_output=True, text=True, timeout=timeout,
             env=self._environment(), cwd=self.directory,
         )  # fmt: skip
 
-    def _output(self, arguments, input=""):
-        done = self._run(arguments, input)
+    def _output(self, arguments, input="", **more):
+        done = self._run(arguments, input, **more)
         assert done.returncode == 0, f"{arguments}: exit code {done.returncode}: {done.stdout}{done.stderr}"
         return done.stdout
 
-    def in_hub(self, script):
-        return self._output(["sh", "-ec", script])
+    def in_hub(self, script, **more):
+        return self._output(["sh", "-ec", script], **more)
 
     def start_in_hub(self, arguments, **more):
         """The process is killed when the lab closes."""

@@ -41,7 +41,8 @@ def test_a_cluster_from_setup_passes_the_drills_of_its_printed_file(lab):
     commands = "".join(re.findall(r"^```sh\n(.*?)^```$", section("A game day"), re.M | re.S))
     for command in here(commands).splitlines():
         may_miss = " || [ $? = 1 ]" if "--yes-break-it" in command else ""
-        lab.in_hub(f"PATH=$PWD:{Path(sys.executable).parent}:$PATH; {command}{may_miss}")
+        # A whole game day takes about three minutes, which is the lab's usual limit for a command.
+        lab.in_hub(f"PATH=$PWD:{Path(sys.executable).parent}:$PATH; {command}{may_miss}", timeout=480)
 
     (day,) = (json.loads(path.read_text()) for path in lab.directory.glob("volstore-drills/*/result.json"))
     excused = () if os.environ.get("QUIET_MACHINE") else _TIMED
