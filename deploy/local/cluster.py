@@ -168,6 +168,8 @@ def _sample(addresses: str) -> Heartbeats:
 
 
 def _interrupt(_number: int, _frame: object) -> None:
+    # make passes its own SIGTERM on, so a signal to the whole group comes twice. The second must not break the stop.
+    signal.signal(signal.SIGTERM, lambda *_: None)
     raise KeyboardInterrupt
 
 

@@ -8,6 +8,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import time
 from itertools import takewhile
 from pathlib import Path
 
@@ -72,6 +73,22 @@ def test_three_nodes_take_the_printed_commands_until_an_interrupt(tmp_path: Path
     assert taken(port) == []
     for name in ("s1", "s2", "s3"):
         assert "agent_stopping" in (folder / f"{name}.log").read_text()
+
+
+@pytest.mark.usefixtures("clean_surroundings")
+def test_a_second_sigterm_leaves_no_server_behind(tmp_path):
+    port = first_of_free_ports()
+    command = [sys.executable, str(SCRIPT), f"--dir={tmp_path}/c", f"--port={port}"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as running:
+        try:
+            assert any(line.startswith("In a browser") for line in running.stdout)
+            running.terminate()
+            while (tmp_path / "c/s1.pid").exists() and running.poll() is None:
+                time.sleep(0.01)
+        finally:
+            running.terminate()
+        running.wait(60)
+    assert taken(port) == []
 
 
 @needs_root
