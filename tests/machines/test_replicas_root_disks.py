@@ -72,7 +72,7 @@ def test_without_the_reset_health_advises_and_a_fence_frees_the_volume(replicas,
     has_left = lambda: fault == "dies" and replicas.drbd(b).role == "Primary"  # noqa: E731
     if (fence := replicas.until(lambda: advised_fence(replicas) or has_left(), "health advises")) is not True:
         assert fault == "dies" or replicas.drbd(b).connection == "Connected"
-        replicas.hub(fence)
+        replicas.hub(agreed(fence))
     replicas.serves(b)
     assert a.resets() == resets
     a.boot()

@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.replicas.cluster import DISK, KEY, ask, held, host, refusal, request, sees, shown
+from tests.core.replicas.troubles import stopped_without_disk
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.replicas import demand, sick_hosts
@@ -112,3 +113,11 @@ def test_a_frozen_holder_without_its_disk_keeps_the_volume_until_it_lets_go_or_i
     if is_down:
         machine.done(SetNodeStatus("a", "down"))
     assert sick_hosts.keeps(machine.state, "a", machine.state.replicas.get(DISK)) == keeps
+
+
+def test_a_host_that_has_given_its_disk_up_but_cannot_unmount_has_the_advice_until_its_fence():
+    machine = stopped_without_disk()
+    assert sick_hosts.switching_off(machine.state, "a").endswith(ADVICE)
+    assert sick_hosts.switching_off(machine.state, "b") == ""
+    fence(machine)
+    assert sick_hosts.switching_off(machine.state, "a") == ""

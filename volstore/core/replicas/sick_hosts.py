@@ -57,7 +57,7 @@ def _of_holder(
 def switching_off(state: State, node_id: str) -> str:
     """Return the sentences that say how to take the replicated volumes from a host, or "" if it keeps none. A fence of
     a running host is safe only for replicated volumes."""
-    if not _kept_by(state, node_id):
+    if not (_kept_by(state, node_id) or _has_stopped_volume(state, node_id)):
         return ""
     text = f". If {host_name(state, node_id)} doesn't respond, or its root disk has failed, switch that host off"
     if any(state.replicas.get((row.plugin_id, row.external_id)) is None for row in state.attachments.on_node(node_id)):
@@ -68,6 +68,21 @@ def switching_off(state: State, node_id: str) -> str:
 
 def _kept_by(state: State, node_id: str) -> list[ReplicatedDisk]:
     return [row for row in state.replicas.on_node(node_id) if keeps(state, node_id, row)]
+
+
+def _has_stopped_volume(state: State, node_id: str) -> bool:
+    """Whether the node has given up a disk for a fault of its copy, but still has the volume. A node agent can do the
+    first from its memory, while the unmount needs a root disk that works."""
+    host = state.attachments.host(node_id)
+    if host is None or host.fenced:
+        return False
+    for row in state.replicas.on_node(node_id):
+        own, other = row.pair.sides(node_id)
+        is_attached = state.attachments.get((*row.key, node_id)) is not None
+        is_given_up = row.pair.owner != own.id and bool(access.fault_of(state, own))
+        if is_attached and is_given_up and not access.weakness(state, row, other):
+            return True
+    return False
 
 
 def keeps(state: State, node_id: str, row: ReplicatedDisk) -> bool:
