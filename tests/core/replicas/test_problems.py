@@ -103,6 +103,7 @@ def test_each_trouble_is_shown_with_a_cure_that_the_servers_accept(make, states,
     assert list(problems.of_one(machine.state, machine.volume("v"), machine.clock)) == found(machine)
     assert words in text
     assert ("a power cut can lose the last synced writes" in text) == (make is troubles.holder_without_disk)
+    assert ("switch that host off" in text) == (make is troubles.stopped_without_disk)
     # A dead host has a cure of its own, and the commands for its copies follow that.
     is_dead = any(node.status == "down" for node in machine.state.nodes())
     assert ("copy use" in text) == (":use" in states and not is_dead)
