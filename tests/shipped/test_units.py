@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from volstore.node.settings import DEFAULT_SOCKET
+from volstore.common.host_paths import DEFAULT_SOCKET
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 UNITS = sorted((DEPLOY / "systemd").iterdir())

@@ -9,9 +9,10 @@ from pathlib import Path
 from typing import Any
 
 from volstore.cli_common.output import Failed
+from volstore.common.host_paths import DEFAULT_SOCKET
 from volstore.protocol import control_socket
 
-_SETTINGS, _USUAL_SOCKET = Path("/etc/volstore"), Path("/run/volstore/node.sock")
+_SETTINGS = Path("/etc/volstore")
 _SILENT_SECONDS = 1.7
 """After so many seconds without an answer, the user is told that the node agent is silent. A working node agent says
 what a request waits for a little sooner."""
@@ -52,7 +53,7 @@ def ask(path: Path, request: dict[str, Any], *, tells: bool = False) -> Iterator
 def _way_to_an_agent(path: Path) -> str:
     """The unit can't start without its settings. A user who may not look for those gets the usual advice."""
     is_server, is_node = (os.access(_SETTINGS / name, os.F_OK) for name in ("volstore.toml", "node.toml"))
-    if path == _USUAL_SOCKET and is_server and not is_node:
+    if path == DEFAULT_SOCKET and is_server and not is_node:
         return (
             "this host is a server, but no node. To make it a node, repeat `volstore setup server` with options for "
             "storage, such as --replicated 50GiB"

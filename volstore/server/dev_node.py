@@ -12,6 +12,7 @@ from pathlib import Path
 
 import structlog
 
+from volstore.common.host_paths import BASE, DEFAULT_SOCKET
 from volstore.core.store import tombstones
 from volstore.core.volumes.commands import RegisterVolumes
 from volstore.core.volumes.rows import Volume
@@ -19,8 +20,6 @@ from volstore.http.server.registry import Registry
 from volstore.http.watch.waiters import RowTopic
 from volstore.linux import syscalls
 from volstore.linux.mounts import mountinfo
-from volstore.node.reconcile.paths import BASE
-from volstore.node.settings import DEFAULT_SOCKET
 
 PLUGIN_ID = "dir"
 VOLUME_ID = "hello"

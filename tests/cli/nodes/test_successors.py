@@ -123,7 +123,7 @@ def test_the_install_line_gives_a_shell_the_arguments_and_the_directory_of_the_u
 
 def test_a_server_without_a_node_is_not_told_to_start_a_node_agent(tmp_path, monkeypatch):
     monkeypatch.setattr(node_socket, "_SETTINGS", tmp_path)
-    monkeypatch.setattr(node_socket, "_USUAL_SOCKET", path := Path(tmp_path, "node.sock"))
+    monkeypatch.setattr(node_socket, "DEFAULT_SOCKET", path := Path(tmp_path, "node.sock"))
     for file, advice in (("volstore.toml", "repeat `volstore setup server`"), ("node.toml", "systemctl start")):
         (tmp_path / file).touch()
         with pytest.raises(node_socket.NoAgent, match=advice):

@@ -15,12 +15,13 @@ import pytest
 
 from tests.csi.world import World, attachment, claim, needs_root, until
 from tests.node.reconcile.helpers import share
+from volstore.common.host_paths import BASE
 from volstore.linux import syscalls
 from volstore.linux.mounts import mountinfo
 from volstore.linux.process.children import ask_child, in_child
 from volstore.node import daemon
 from volstore.node.host.host import Host, HostRefused
-from volstore.node.reconcile.paths import BASE, Paths
+from volstore.node.reconcile.paths import Paths
 
 
 async def test_a_staging_path_that_a_driver_linked_to_the_data_loses_no_directory(tmp_path: Path) -> None:

@@ -15,10 +15,10 @@ from volstore.cli_common.arguments import Duration, SingleDash, output_options, 
 from volstore.cli_common.node_socket import answer, ask
 from volstore.cli_common.output import Form, complain, echo, inodes_text, space_text, table
 from volstore.cli_common.paging import Paging, choice_options
+from volstore.common.host_paths import DEFAULT_SOCKET
 from volstore.protocol.volume_users import SERVICE, USED_BY, listed, reported_users
 
 SOCKET_VARIABLE = "VOLSTORE_NODE_SOCKET"
-DEFAULT_SOCKET = "/run/volstore/node.sock"
 
 
 def socket_option(function: Callable[..., Any]) -> Callable[..., Any]:

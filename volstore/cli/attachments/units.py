@@ -12,11 +12,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from volstore.cli.attachments.mount import DEFAULT_SOCKET, SOCKET_VARIABLE, namespace_option
+from volstore.cli.attachments.mount import SOCKET_VARIABLE, namespace_option
 from volstore.cli.attachments.run import checked_service, run
 from volstore.cli_common.arguments import SingleDash
 from volstore.cli_common.node_socket import answer
 from volstore.cli_common.output import Failed, complain, echo
+from volstore.common.host_paths import DEFAULT_SOCKET
 from volstore.common.programs import SYSTEM_PATH
 from volstore.common.text import command_line
 from volstore.protocol.phrases import IMAGES_UNREPORTED, NOT_ANSWERED

@@ -13,7 +13,8 @@ from collections.abc import Iterable
 from functools import lru_cache
 from typing import NamedTuple
 
-BASE = "/var/lib/volstore/csi"
+from volstore.common.host_paths import BASE
+
 _PLAIN = re.compile(r"/[A-Za-z0-9._/-]+")
 _LONGEST_BASE = 64
 _HEX = 16

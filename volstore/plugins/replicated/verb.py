@@ -13,6 +13,7 @@ import click
 from volstore.cli_common.arguments import SingleDash
 from volstore.cli_common.output import Failed, echo
 from volstore.cli_common.setup_options import FormerPlugin, SetupOptions
+from volstore.common.host_paths import DEFAULT_SOCKET
 from volstore.plugins.replicated import NAME
 from volstore.plugins.replicated.paths import socket_in
 from volstore.protocol.plugin_properties import attribute_prefix
@@ -77,7 +78,7 @@ SETUP = SetupOptions(
 @click.option(
     "--node-socket",
     type=click.Path(path_type=Path),
-    default=Path("/run/volstore/node.sock"),
+    default=DEFAULT_SOCKET,
     show_default=True,
     help=f"The socket of this host's node agent. The plugin listens on {socket_in(Path())} in the same directory.",
 )
