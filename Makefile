@@ -63,7 +63,7 @@ test: $(QUICK)
 test-slow: $(READY)
 	$(BIN)/python -m pytest -n auto --part slow $(ARGS)
 
-# Renews tests/heavy.txt; as root, because a test that skips isn't measured. ARGS=tests/node measures one folder, and
+# Renews tests/heavy.txt; as root, because a test that skips isn't measured. ARGS=tests/cli measures one folder, and
 # ARGS="--part quick" finds the new heavy tests.
 measure: $(READY)
 	$(BIN)/python -m pytest -n auto --measure -m "not nightly" $(ARGS)
@@ -74,8 +74,8 @@ measure: $(READY)
 # walks, which have the marker `nightly`.
 test-hosts: export PYTHONDONTWRITEBYTECODE =
 test-hosts: $(READY)
-	$(BIN)/python -m tests.hosts.root
-	$(BIN)/python -m pytest -n 5 --dist loadfile tests/hosts -m "not nightly" $(ARGS)
+	$(BIN)/python -m tests.real_hosts.root
+	$(BIN)/python -m pytest -n 5 --dist loadfile tests/real_hosts -m "not nightly" $(ARGS)
 
 # Guests of qemu with Debian's own kernel, DRBD, NFS, iSCSI and IPMI; as root on Debian. ARGS="-m short_scenario" runs
 # the short scenarios of .ci/run, and ARGS=--resume continues an interrupted run. See tests/machines/README.md.
@@ -93,10 +93,10 @@ year: $(READY)
 test-slow measure test-hosts test-machines year nightly: export PATH := $(PATH):$(HOME)/.cache/volstore-programs/bin
 
 # For between two edits: lint, types and the quick tests. AREA is `cluster` or a folder of volstore/, as in
-# `make check AREA=node`. Without it: lint and types of everything, and the tests of registry, formats and API.
-# All tests of the console need a browser, so for AREA=ui it is no failure that none is quick (exit code 5).
+# `make check AREA=hosts/node`. Without it: lint and types of everything, and the tests of core, formats and API.
+# All tests of the console need a browser, so for AREA=registry/ui it is no failure that none is quick (exit code 5).
 SOURCE = $(if $(filter cluster,$(AREA)),cluster,volstore/$(AREA))
-TESTS = $(if $(AREA),tests/$(AREA),tests/core tests/formats tests/api)
+TESTS = $(if $(AREA),tests/$(AREA),tests/registry/core tests/formats tests/registry/api)
 check: export PYTHONDONTWRITEBYTECODE =
 check: $(READY)
 	@test -z "$(AREA)" || { test -d "$(SOURCE)" && test -d "$(TESTS)"; } || \
@@ -104,7 +104,7 @@ check: $(READY)
 	$(BIN)/ruff check $(if $(AREA),$(SOURCE) $(TESTS),.)
 	$(BIN)/ruff format --check $(if $(AREA),$(SOURCE) $(TESTS),.)
 	$(BIN)/mypy $(if $(AREA),-p $(subst /,.,$(SOURCE)))
-	@$(BIN)/python -m tests.quick $(TESTS) $(ARGS) || test "$$? $(AREA)" = "5 ui"
+	@$(BIN)/python -m tests.quick $(TESTS) $(ARGS) || test "$$? $(AREA)" = "5 registry/ui"
 
 # The main job on the lowest versions that pyproject.toml declares, in an environment of its own.
 lowest: export PYTHONDONTWRITEBYTECODE =
@@ -112,7 +112,7 @@ lowest:
 	$(PYTHON) -m venv --clear .venv-lowest
 	.venv-lowest/bin/python $(PIP_INSTALL) --require-hashes -r .ci/lowest.lock
 	.venv-lowest/bin/python $(PIP_INSTALL) --no-deps --no-build-isolation --editable .
-	.venv-lowest/bin/python -m pytest tests/releases/test_main_job.py tests/node/test_dev_node.py $(ARGS)
+	.venv-lowest/bin/python -m pytest tests/releases/test_main_job.py tests/hosts/node/test_dev_node.py $(ARGS)
 
 # Random seeds, whole clusters under faults: make simulate MINUTES=60 JOBS=2
 simulate: $(READY)
@@ -135,8 +135,8 @@ nightly: $(READY)
 	$(BIN)/python -m tests.bench.costs --acl
 	$(BIN)/python -m tests.bench.large_state
 	$(BIN)/python -m tests.bench.instructions
-	FUZZ=100 $(BIN)/python -m pytest tests/http/server/test_fuzz.py -k refused_body
-	FUZZ=100 $(BIN)/python -m pytest tests/http/wire/test_raw_fuzz.py
+	FUZZ=100 $(BIN)/python -m pytest tests/registry/http/server/test_fuzz.py -k refused_body
+	FUZZ=100 $(BIN)/python -m pytest tests/registry/http/wire/test_raw_fuzz.py
 	$(MAKE) test-machines LAB_DEBIAN=12 ARGS=--resume
 	LAB_SEEDS=1-30 $(MAKE) test-hosts LAB_DEBIAN=13 ARGS='-m ""'
 	$(MAKE) test-machines LAB_DEBIAN=13 ARGS=--resume
@@ -157,14 +157,15 @@ lint: $(READY)
 docs: $(READY)
 	$(BIN)/python -m tests.docs.generate
 
-# The console's types and layout, with tools from npm; tests/ui also takes axe-core from there, if it is.
-UI_TOOLS := tests/ui/node_modules
+# The console's types and layout, with tools from npm; tests/registry/ui also takes axe-core from there, if it is.
+UI_TOOLS := tests/registry/ui/node_modules
 lint-ui: $(UI_TOOLS)
-	$(UI_TOOLS)/.bin/tsc -p tests/ui/tsconfig.json
-	$(UI_TOOLS)/.bin/prettier --check --no-config --print-width 120 --no-semi --single-quote "volstore/ui/**/*.{js,ts}"
+	$(UI_TOOLS)/.bin/tsc -p tests/registry/ui/tsconfig.json
+	$(UI_TOOLS)/.bin/prettier --check --no-config --print-width 120 --no-semi --single-quote \
+		"volstore/registry/ui/**/*.{js,ts}"
 
-$(UI_TOOLS): tests/ui/package.json
-	npm install --prefix tests/ui --no-package-lock --no-audit --no-fund --loglevel=error
+$(UI_TOOLS): tests/registry/ui/package.json
+	npm install --prefix tests/registry/ui --no-package-lock --no-audit --no-fund --loglevel=error
 	@touch $@
 
 # Newest versions that pyproject.toml allows, with hashes, naming no index; needs `uv` on PATH.

@@ -2,7 +2,7 @@
 
 `pip install .` collects the modules in the clone's `build/lib`, and setuptools never removes one from there. So after a
 `git pull`, an upgrade would also install the modules that only the earlier release had. The server imports every module
-of `volstore.api`, and wouldn't start with those.
+of `volstore.registry.api`, and wouldn't start with those.
 """
 
 import shutil

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from volstore.core.acl.rights import NAMESPACE_POLICIES
+from volstore.registry.core.acl.rights import NAMESPACE_POLICIES
 
 # Honest codes: our statuses for answers that Nomad gives as 500, by their text.
 HONEST = (

@@ -25,10 +25,10 @@ from tests import heavy
 
 TESTS = Path(__file__).parent
 NEED_ALL_LIBRARIES = (
-    "tests/ui/",
+    "tests/registry/ui/",
     "tests/drill/report/test_browser.py",
-    "tests/api/acl/test_acl_fuzz.py",
-    "tests/http/server/test_fuzz.py",
+    "tests/registry/api/acl/test_acl_fuzz.py",
+    "tests/registry/http/server/test_fuzz.py",
     "tests/test_selection.py",
 )
 """These import Playwright, Schemathesis or grimp."""

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from volstore.api.health import checks
-from volstore.api.health.flapping import Flapping
-from volstore.api.health.report import limited
-from volstore.core.usage.board import Board
-from volstore.core.usage.storage_board import StorageBoard
-from volstore.server.notify.deciding import News, Trouble
-from volstore.server.notify.messages import message_of
+from volstore.registry.api.health import checks
+from volstore.registry.api.health.flapping import Flapping
+from volstore.registry.api.health.report import limited
+from volstore.registry.core.usage.board import Board
+from volstore.registry.core.usage.storage_board import StorageBoard
+from volstore.registry.server.notify.deciding import News, Trouble
+from volstore.registry.server.notify.messages import message_of
 
 
 def seen(state, flapping=None, **more):

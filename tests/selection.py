@@ -26,34 +26,44 @@ ALWAYS = {
     "tests/process/test_cluster.py",  # Nor do real servers that are killed or paused.
     "tests/simulation/test_seeds.py",  # Nor does the log, under any fault that it once failed at.
     "tests/simulation/failover/test_seeds.py",  # A failover makes no second writer.
-    "tests/node/test_fencing.py",  # Nor does a host that is cut off.
-    "tests/run/test_one_writer.py",  # Nor does `volstore run`.
-    "tests/hosts/test_one_writer.py",  # Nor does a real container.
-    "tests/core/lifecycle/test_seeds.py",  # No disk is deleted or mixed up.
-    "tests/core/volume_backups/test_seeds.py",  # A listed backup can be restored.
+    "tests/hosts/node/test_fencing.py",  # Nor does a host that is cut off.
+    "tests/hosts/run/test_one_writer.py",  # Nor does `volstore run`.
+    "tests/real_hosts/test_one_writer.py",  # Nor does a real container.
+    "tests/registry/core/lifecycle/test_seeds.py",  # No disk is deleted or mixed up.
+    "tests/registry/core/volume_backups/test_seeds.py",  # A listed backup can be restored.
     "tests/simulation/replicas/test_search.py",  # No order of faults lets an outdated copy serve.
     "tests/machines/test_replicas.py",  # A replicated volume survives the loss of a host.
 }
 
-_SERVER = ("volstore/server/", "volstore/api/")  # The server finds its endpoints without an import statement.
-_HOST = ("volstore/node/", "volstore/run/", "volstore/setup/", "volstore/plugins/", "volstore/shipped/", "deploy/")
+_SERVER = (
+    "volstore/registry/server/",
+    "volstore/registry/api/",
+)  # The server finds its endpoints without an import statement.
+_HOST = (
+    "volstore/hosts/node/",
+    "volstore/hosts/run/",
+    "volstore/setup/",
+    "volstore/plugins/",
+    "volstore/shipped/",
+    "deploy/",
+)
 _MANUAL = ("docs/", "README.md", "CONTRIBUTING.md", "INTERNALS.md", "CHANGELOG.md")
 CODE_OF = {
     "cluster": ("cluster/",),
     "deploy": ("deploy/", "volstore/setup/", "Makefile", "pyproject.toml", "setup.py", *_MANUAL),
     "docs": ("volstore/cli/", "deploy/", "Makefile", *_MANUAL),
     "drill": ("deploy/drills/",),
-    "hosts": (*_HOST, "volstore/server/leader/", "volstore/cli/attachments/"),
-    "http": ("volstore/api/",),
+    "real_hosts": (*_HOST, "volstore/registry/server/leader/", "volstore/cli/attachments/"),
+    "registry/http": ("volstore/registry/api/",),
     "machines": _HOST,
     "process": _SERVER,
     "releases": ("volstore/",),
-    "run": ("volstore/node/", "volstore/cli/attachments/"),
-    "server": _SERVER,
+    "hosts/run": ("volstore/hosts/node/", "volstore/cli/attachments/"),
+    "registry/server": _SERVER,
     "setup": _HOST,
     "shipped": ("deploy/",),
-    "simulation": (*_SERVER, "volstore/node/", "volstore/run/"),
-    "ui": ("volstore/api/",),
+    "simulation": (*_SERVER, "volstore/hosts/node/", "volstore/hosts/run/"),
+    "registry/ui": ("volstore/registry/api/",),
 }
 """What a folder of `tests/` is about, besides the package of `volstore/` that has the same name."""
 USED_BY_ALL = ("requirements.lock", "tests/conftest.py", "tests/cases/", "tests/reference/")
@@ -91,12 +101,18 @@ def with_importers(changed, graph):
 
 def heavy_files():
     guests = [file for file in ROOT.glob("tests/machines/test_*.py") if "mark.short_scenario" in file.read_text()]
-    labs = {str(file.relative_to(ROOT)) for file in (*guests, *ROOT.glob("tests/hosts/test_*.py"))}
+    labs = {str(file.relative_to(ROOT)) for file in (*guests, *ROOT.glob("tests/real_hosts/test_*.py"))}
     return sorted(labs | {file for file, _ in heavy.read(ROOT)})
 
 
+def folder_of(file):
+    """Return the folder of `tests/` that the file belongs to, such as "cli" or "registry/api"."""
+    parts = file.split("/")
+    return "/".join(parts[1:3]) if parts[1] in ("registry", "hosts") else parts[1]
+
+
 def runs(file, affected, turn):
-    folder = file.split("/")[1]
+    folder = folder_of(file)
     if folder not in CODE_OF and not (ROOT / "volstore" / folder).is_dir():
         return True  # Nothing says what these tests are about.
     its_own = (f"tests/{folder}/", f"volstore/{folder}/", *CODE_OF.get(folder, ()), *USED_BY_ALL)

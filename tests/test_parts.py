@@ -59,7 +59,7 @@ def run(root, *arguments):
 )
 def test_each_test_is_in_one_part(tmp_path, part, names):
     browser = "import missing_library" if part == "quick" else "def test_page(): pass"
-    project(tmp_path, {"test_a.py": EVERY_KIND, "ui/test_b.py": browser}, ["heavy", "main", "nightly"])
+    project(tmp_path, {"test_a.py": EVERY_KIND, "registry/ui/test_b.py": browser}, ["heavy", "main", "nightly"])
     code, lines = run(tmp_path, "pytest", "-q", "--collect-only", "--part", part)
     assert (code, [line.partition("::test_")[2] for line in lines if "::" in line]) == (0, names.split())
 

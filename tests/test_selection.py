@@ -15,24 +15,28 @@ def whole_folders(changed, graph):
     """Return the folders of which nothing is left out in any turn."""
     affected, files = selection.with_importers({changed}, graph), selection.heavy_files()
     left_out = {file for file in files for turn in range(TURNS) if not selection.runs(file, affected, turn)}
-    return {file.split("/")[1] for file in files} - {file.split("/")[1] for file in left_out}
+    return set(map(selection.folder_of, files)) - set(map(selection.folder_of, left_out))
 
 
 @pytest.mark.parametrize(
     ("changed", "chosen", "spared"),
     [
-        ("volstore/run/turn.py", "run hosts machines", "core cluster ui"),
-        ("volstore/run/removed.py", "run hosts", "core"),
-        ("cluster/member/reads.py", "cluster server process simulation", "core node"),
-        ("volstore/core/fsm.py", "core api server simulation releases", "cluster node"),
-        ("volstore/linux/mounts/mountinfo.py", "linux node hosts", "cluster"),
-        ("volstore/setup/leaving.py", "setup hosts", "core"),
-        ("volstore/server/leader/fencing.py", "server simulation hosts", "cluster"),
-        ("volstore/ui/index.html", "ui", "core hosts"),
-        ("tests/hosts/test_fstab.py", "hosts", "node machines"),
-        ("tests/process/agents.py", "process ui releases", "formats"),
-        ("docs/guides/backups.md", "docs deploy", "core node"),
-        ("requirements.lock", "core cluster node ui hosts machines", ""),
+        ("volstore/hosts/run/turn.py", "hosts/run real_hosts machines", "registry/core cluster registry/ui"),
+        ("volstore/hosts/run/removed.py", "hosts/run real_hosts", "registry/core"),
+        ("cluster/member/reads.py", "cluster registry/server process simulation", "registry/core hosts/node"),
+        (
+            "volstore/registry/core/fsm.py",
+            "registry/core registry/api registry/server simulation releases",
+            "cluster hosts/node",
+        ),
+        ("volstore/linux/mounts/mountinfo.py", "linux hosts/node real_hosts", "cluster"),
+        ("volstore/setup/leaving.py", "setup real_hosts", "registry/core"),
+        ("volstore/registry/server/leader/fencing.py", "registry/server simulation real_hosts", "cluster"),
+        ("volstore/registry/ui/index.html", "registry/ui", "registry/core real_hosts"),
+        ("tests/real_hosts/test_fstab.py", "real_hosts", "hosts/node machines"),
+        ("tests/process/agents.py", "process registry/ui releases", "formats"),
+        ("docs/guides/backups.md", "docs deploy", "registry/core hosts/node"),
+        ("requirements.lock", "registry/core cluster hosts/node registry/ui real_hosts machines", ""),
     ],
 )
 def test_a_change_chooses_its_own_folder_and_those_that_depend_on_it(graph, changed, chosen, spared):
@@ -40,8 +44,8 @@ def test_a_change_chooses_its_own_folder_and_those_that_depend_on_it(graph, chan
 
 
 def test_a_file_of_another_folder_runs_if_it_imports_the_changed_module(graph):
-    affected = selection.with_importers({"volstore/api/group_locks.py"}, graph)
-    assert all(selection.runs("tests/node/test_group_locks.py", affected, turn) for turn in range(TURNS))
+    affected = selection.with_importers({"volstore/registry/api/group_locks.py"}, graph)
+    assert all(selection.runs("tests/hosts/node/test_group_locks.py", affected, turn) for turn in range(TURNS))
 
 
 def test_without_any_change_each_file_has_a_turn_and_the_named_files_have_all():

@@ -13,9 +13,9 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.registry import Collector
 
-from volstore.api.operator.cluster_admin import ServerStatus
-from volstore.core.state import State
-from volstore.http import toolkit as http
+from volstore.registry.api.operator.cluster_admin import ServerStatus
+from volstore.registry.core.state import State
+from volstore.registry.http import toolkit as http
 
 __all__ = [
     "CONTENT_TYPE_LATEST",

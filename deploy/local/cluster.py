@@ -35,7 +35,7 @@ from volstore.client import ClientError, Connection, SyncClient
 from volstore.client.connection import DEFAULT_ADDRESS
 from volstore.common.text import host_and_port
 from volstore.linux.mounts import mountinfo
-from volstore.server.sample import sample_report
+from volstore.registry.server.sample import sample_report
 
 SERVERS = ("s1", "s2", "s3")
 START_WITHIN, STOP_WITHIN = 60.0, 20.0

@@ -13,7 +13,7 @@ import sys
 import time
 from pathlib import Path
 
-from volstore.server.dev_node import Mounts
+from volstore.registry.server.dev_node import Mounts
 from volstore.setup.services import Processes
 
 SERVERS, NODE = ("s1", "s2", "s3"), "h1"

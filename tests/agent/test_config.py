@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.server.config.helpers import configured
+from tests.registry.server.config.helpers import configured
 from volstore.agent.config import ConfigError, Server, load
 from volstore.agent.settings import SETTINGS, TABLE
 from volstore.common.text import host_and_port

@@ -19,7 +19,7 @@ from pathlib import Path
 from tests.bench.backups import fill
 from tests.bench.options import Options
 from tests.bench.report import Row, short
-from tests.node.backups.conftest import Node
+from tests.hosts.node.backups.conftest import Node
 from volstore.protocol.backup_jobs import Setup
 
 

@@ -19,10 +19,10 @@ from pathlib import Path
 from tests.bench.installed_lab import InstalledLab
 from tests.bench.options import Options
 from tests.bench.report import Row, short
-from tests.hosts import root
-from tests.hosts.backups import FOLDER, PASSWORD, cluster, crawling, setup_command, trap, write_secrets
-from tests.hosts.host import Host
-from tests.hosts.lab import until
+from tests.real_hosts import root
+from tests.real_hosts.backups import FOLDER, PASSWORD, cluster, crawling, setup_command, trap, write_secrets
+from tests.real_hosts.host import Host
+from tests.real_hosts.lab import until
 
 _BY_HAND = f"RESTIC_PASSWORD={PASSWORD} /opt/restic/restic --quiet -r {FOLDER}/by-hand"
 

@@ -1,4 +1,5 @@
-"""A move and a power cut of the manual's Compose project, with real systemd and Docker (tests/hosts/project.py)."""
+"""A move and a power cut of the manual's Compose project, with real systemd and Docker
+(tests/real_hosts/project.py)."""
 
 from __future__ import annotations
 
@@ -14,11 +15,11 @@ from pathlib import Path
 from tests.bench.installed_lab import InstalledLab
 from tests.bench.options import Options
 from tests.bench.report import Row, short
-from tests.hosts import root
-from tests.hosts.host import Host
-from tests.hosts.lab import until
-from tests.hosts.project import Project, project
-from tests.hosts.switches import plug_into_switch
+from tests.real_hosts import root
+from tests.real_hosts.host import Host
+from tests.real_hosts.lab import until
+from tests.real_hosts.project import Project, project
+from tests.real_hosts.switches import plug_into_switch
 
 
 def _said(host: Host, text: str, since: float) -> float:

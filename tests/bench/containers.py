@@ -1,6 +1,6 @@
 """How much later a container starts with a volstore volume than with a local one.
 
-As root, on a host of tests/hosts with one server. The times include those of the driver, which is `plugin dir`.
+As root, on a host of tests/real_hosts with one server. The times include those of the driver, which is `plugin dir`.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from pathlib import Path
 from tests.bench.installed_lab import InstalledLab
 from tests.bench.options import Options
 from tests.bench.report import Row, short
-from tests.hosts import root
-from tests.hosts.lab import Lab
+from tests.real_hosts import root
+from tests.real_hosts.lab import Lab
 
 
 def start_ms(host, engine: str, volume: str) -> float:

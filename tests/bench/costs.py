@@ -3,12 +3,12 @@
     python -m tests.bench.costs [--route /v1/allocations] [--acl] [--search 100]
 
 A server in this process, its loop in a thread that nothing else runs in; the clients are another thread's. Every shape
-of `tests.http.json.hostile_bodies` goes to every route that takes JSON, at 60 KB, 256 KiB and 4 MiB as far as the route
-reads so much, and so do the bodies that `stuffed_bodies` makes from the route's schema. Of each route the worst is
-printed: the processor time between two looks at the sockets, as a multiple of that of a reference work, and the most
-memory that was held at a time, the body's own included, of the body that comes nearest to its own budget. With --acl
-all come from strangers. With --search hypothesis then looks for worse bodies, so many for each route. A route above the
-budget, or with an internal error, is marked, and the program fails.
+of `tests.registry.http.json.hostile_bodies` goes to every route that takes JSON, at 60 KB, 256 KiB and 4 MiB as far as
+the route reads so much, and so do the bodies that `stuffed_bodies` makes from the route's schema. Of each route the
+worst is printed: the processor time between two looks at the sockets, as a multiple of that of a reference work, and
+the most memory that was held at a time, the body's own included, of the body that comes nearest to its own budget. With
+--acl all come from strangers. With --search hypothesis then looks for worse bodies, so many for each route. A route
+above the budget, or with an internal error, is marked, and the program fails.
 """
 
 from __future__ import annotations
@@ -36,25 +36,25 @@ from urllib.parse import urlsplit
 import structlog
 from hypothesis import HealthCheck, Phase, given, settings, target
 
-from tests.core.machine import grant_token, put_managed_node
-from tests.http.cluster_admin import OneNode
-from tests.http.conftest import SETTINGS
-from tests.http.guarded import MANAGEMENT
-from tests.http.json.hostile_bodies import FULL, SHAPES, VALID, stored_batches, unforeseen
-from tests.http.json.stuffed_bodies import stuffed
-from tests.http.registry import InProcessRegistry
-from tests.http.routes import API
-from volstore.api.operator.endpoints import operator_routes
-from volstore.api.routes import api_server
-from volstore.core.nodes.rows import Fingerprint, Node
-from volstore.core.store.outcomes import Outcome
-from volstore.http.auth.caller import hash_secret
-from volstore.http.json.reader import BULK_MEMBERS, BULK_WEIGHT, PIECE_BYTES, Outline, outline, weight_at_most
-from volstore.http.json.schema import SchemaError
-from volstore.http.server.declaration import Endpoint
-from volstore.http.server.router import Route
-from volstore.http.server.server import HttpServer
-from volstore.server import gc_policy
+from tests.registry.core.machine import grant_token, put_managed_node
+from tests.registry.http.cluster_admin import OneNode
+from tests.registry.http.conftest import SETTINGS
+from tests.registry.http.guarded import MANAGEMENT
+from tests.registry.http.json.hostile_bodies import FULL, SHAPES, VALID, stored_batches, unforeseen
+from tests.registry.http.json.stuffed_bodies import stuffed
+from tests.registry.http.registry import InProcessRegistry
+from tests.registry.http.routes import API
+from volstore.registry.api.operator.endpoints import operator_routes
+from volstore.registry.api.routes import api_server
+from volstore.registry.core.nodes.rows import Fingerprint, Node
+from volstore.registry.core.store.outcomes import Outcome
+from volstore.registry.http.auth.caller import hash_secret
+from volstore.registry.http.json.reader import BULK_MEMBERS, BULK_WEIGHT, PIECE_BYTES, Outline, outline, weight_at_most
+from volstore.registry.http.json.schema import SchemaError
+from volstore.registry.http.server.declaration import Endpoint
+from volstore.registry.http.server.router import Route
+from volstore.registry.http.server.server import HttpServer
+from volstore.registry.server import gc_policy
 
 SIZES = (60_000, PIECE_BYTES, FULL)
 MOST_TURN = 30.0

@@ -17,7 +17,7 @@ from tests.bench.installed import client_session
 from tests.bench.mounts import SIZE, Alone, RealHost, driver_name, real_host
 from tests.bench.options import Options
 from tests.bench.report import Row, short
-from tests.csi.world import PLUGIN
+from tests.hosts.csi.world import PLUGIN
 from tests.process.agents import leader
 
 AT_ONCE = 100

@@ -17,8 +17,8 @@ from pathlib import Path
 from tests.bench.backups import fill
 from tests.bench.options import Options
 from tests.bench.report import Row, short
-from tests.node.backups.conftest import FOLDER, Node
-from tests.node.backups.far_target import add_history, far_away
+from tests.hosts.node.backups.conftest import FOLDER, Node
+from tests.hosts.node.backups.far_target import add_history, far_away
 from volstore.protocol.backup_jobs import Prune, Setup
 
 DELAY = 0.35

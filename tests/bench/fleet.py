@@ -42,9 +42,9 @@ from tests.bench.open_loop import LOST, Client, Refused, percentiles
 from tests.bench.options import Options
 from tests.bench.processes import processor_seconds, resident_mib
 from tests.bench.report import Row, short, table
-from tests.core.lifecycle.driver import Driver
 from tests.process.agents import PLUGIN, Agent, digests_agree, get, leader, ready, until
-from volstore.node.lifecycle.usage import ROUND_SECONDS
+from tests.registry.core.lifecycle.driver import Driver
+from volstore.hosts.node.lifecycle.usage import ROUND_SECONDS
 
 _CONTROLLERS = 3
 _UPDATE_SECONDS = 300

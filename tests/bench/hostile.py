@@ -31,9 +31,9 @@ from urllib.parse import urlsplit
 import aiohttp
 
 from tests.bench.processes import peak_mib, reset_peak
-from tests.http.json.hostile_bodies import FULL, SHAPES
 from tests.process.agents import Agent, add_plugin, agents, leader, volume
 from tests.process.helpers import AT_ONCE, HOSTILE
+from tests.registry.http.json.hostile_bodies import FULL, SHAPES
 
 _LISTERS = 48
 _EVERY = 0.02

@@ -1,11 +1,12 @@
-"""The lab of tests/hosts, whose server has the time-outs, TLS and access control that `volstore setup` installs."""
+"""The lab of tests/real_hosts, whose server has the time-outs, TLS and access control that `volstore setup`
+installs."""
 
 from __future__ import annotations
 
 import uuid
 
 from tests.bench.installed import NODE_RULES
-from tests.hosts.lab import HUB, Lab, until
+from tests.real_hosts.lab import HUB, Lab, until
 from volstore.agent.config import SETUP_RAFT_MULTIPLIER
 from volstore.drill.targets.security import Security
 from volstore.formats.toml import toml

@@ -39,12 +39,12 @@ from tests.bench.report import Row, machine, table
 from tests.bench.socketless import Socketless
 from tests.process.agents import free_ports, volume
 from volstore.agent.config import AgentConfig, load
-from volstore.core.cluster_commands import AdoptLevel
-from volstore.core.store.levels import LEVEL
-from volstore.http.limits import scheduler
-from volstore.server import gc_policy
-from volstore.server.sample import sample_nodes
-from volstore.server.server import RunningServer
+from volstore.registry.core.cluster_commands import AdoptLevel
+from volstore.registry.core.store.levels import LEVEL
+from volstore.registry.http.limits import scheduler
+from volstore.registry.server import gc_policy
+from volstore.registry.server.sample import sample_nodes
+from volstore.registry.server.server import RunningServer
 
 BUDGETS = {
     "read": 333_000,

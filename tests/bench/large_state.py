@@ -22,13 +22,13 @@ from urllib.request import Request, urlopen
 from msgspec.structs import replace
 
 from tests.bench.costs import MOST_TURN, as_agents_do, longest_turn, serving, with_plugin
-from tests.core.machine import put_managed_node
-from tests.http.conftest import stub, volume
-from tests.http.registry import InProcessRegistry
-from volstore.core.claims.rows import READ, Allocation, Claim
-from volstore.core.host_volumes.rows import GroupClaim, HostVolume
-from volstore.core.nodes.rows import Fingerprint, Node
-from volstore.core.volumes.rows import Topology, Volume
+from tests.registry.core.machine import put_managed_node
+from tests.registry.http.conftest import stub, volume
+from tests.registry.http.registry import InProcessRegistry
+from volstore.registry.core.claims.rows import READ, Allocation, Claim
+from volstore.registry.core.host_volumes.rows import GroupClaim, HostVolume
+from volstore.registry.core.nodes.rows import Fingerprint, Node
+from volstore.registry.core.volumes.rows import Topology, Volume
 
 NODES = 10_000
 READS = (

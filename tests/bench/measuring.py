@@ -22,10 +22,10 @@ from pathlib import Path
 from tests.bench.mounts import RealHost, installed_fleet, join
 from tests.bench.options import Options
 from tests.bench.report import Row
-from tests.csi.small_storage import DirHost, file_system
-from tests.csi.world import PLUGIN
-from volstore.csi.calls import Driver
-from volstore.csi.storage_report import CALL, from_wire
+from tests.hosts.csi.small_storage import DirHost, file_system
+from tests.hosts.csi.world import PLUGIN
+from volstore.hosts.csi.calls import Driver
+from volstore.hosts.csi.storage_report import CALL, from_wire
 
 VOLUMES, FILES, IN_A_FOLDER = 10, 200_000, 1000
 ALONE = 30

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from tests.core.lifecycle.driver import Driver
+from tests.registry.core.lifecycle.driver import Driver
 
 PLUGIN = "model"
 _ABLE = {"SupportsCreateDelete": True, "SupportsCreateDeleteSnapshot": True}

@@ -26,11 +26,11 @@ from tests.bench import processes
 from tests.bench.installed import NODE_RULES, TOKEN, certificates, installed
 from tests.bench.options import Options
 from tests.bench.report import Row
-from tests.csi.fleet import Fleet, Host
-from tests.csi.world import PLUGIN, until
+from tests.hosts.csi.fleet import Fleet, Host
+from tests.hosts.csi.world import PLUGIN, until
 from volstore.common.private_files import replace_private
-from volstore.csi.calls import Driver
-from volstore.node.host.state_dir import load_identity
+from volstore.hosts.csi.calls import Driver
+from volstore.hosts.node.host.state_dir import load_identity
 
 CAPABILITY = {"mount": {}, "access_mode": {"mode": 1}}
 CALLS_AT_ONCE = 8

@@ -24,11 +24,11 @@ from tests.bench.model_agents import Ask, ModelAgent, create, register, snapshot
 from tests.bench.options import Options
 from tests.bench.report import Row
 from tests.bench.socketless import Socketless
-from tests.core.lifecycle.driver import Driver
-from tests.http.registry import InProcessRegistry
-from volstore.api.routes import api_server
-from volstore.core.cluster_commands import AdvanceTime
-from volstore.http.server.settings import HttpSettings
+from tests.registry.core.lifecycle.driver import Driver
+from tests.registry.http.registry import InProcessRegistry
+from volstore.registry.api.routes import api_server
+from volstore.registry.core.cluster_commands import AdvanceTime
+from volstore.registry.http.server.settings import HttpSettings
 
 TIMES = 21
 

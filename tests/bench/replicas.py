@@ -21,7 +21,7 @@ from tests.machines.lab import HUB, Lab
 from tests.machines.machine import Machine
 from tests.machines.replicas import PATIENCE, VOLUME, Replicas, with_writer
 from tests.simulation.replicas.options import resync_limit
-from volstore.node.replicas.kernel import CHECKSUMS, DISK_OPTIONS, NET_OPTIONS
+from volstore.hosts.node.replicas.kernel import CHECKSUMS, DISK_OPTIONS, NET_OPTIONS
 from volstore.protocol.replicas import PORTS
 
 _BY_HAND = PORTS.start - 100

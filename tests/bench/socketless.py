@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from volstore.http.limits.capacity import Ticket
-from volstore.http.server.server import HttpServer
+from volstore.registry.http.limits.capacity import Ticket
+from volstore.registry.http.server.server import HttpServer
 
 
 class Socketless(asyncio.Transport):

@@ -23,7 +23,7 @@ from tests.bench import processes, storage_lvm
 from tests.bench.mounts import Alone, RealHost, installed_fleet, join, registered
 from tests.bench.options import Options
 from tests.bench.report import Row, short
-from tests.csi.world import until
+from tests.hosts.csi.world import until
 from tests.machines import image, lvm
 from tests.machines.cluster import Cluster
 from tests.machines.lab import Lab

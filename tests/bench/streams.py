@@ -21,13 +21,13 @@ from typing import cast
 import structlog
 import uvloop
 
-from tests.core.machine import volume
-from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
-from volstore.api.routes import api_server
-from volstore.core.volumes.commands import RegisterVolumes
-from volstore.http.server.settings import HttpSettings
-from volstore.server.sample import sample_nodes
+from tests.registry.core.machine import volume
+from tests.registry.http.registry import InProcessRegistry
+from volstore.registry.api.routes import api_server
+from volstore.registry.core.volumes.commands import RegisterVolumes
+from volstore.registry.http.server.settings import HttpSettings
+from volstore.registry.server.sample import sample_nodes
 
 EVENTS = 10
 

@@ -9,24 +9,24 @@ from random import Random
 
 from msgspec.structs import replace
 
-from tests.core.machine import SECOND, Machine, allocation, fingerprint, node
-from volstore.core.attachments.commands import ReportAttachments
-from volstore.core.attachments.rows import TargetState, VolumeState
-from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
-from volstore.core.claims.commands import ClaimVolume
-from volstore.core.claims.rows import WRITE
-from volstore.core.classes.rows import Schedule
-from volstore.core.lifecycle.rows import FullDisk, VolumeSnapshot
-from volstore.core.namespaces.commands import PutNamespace
-from volstore.core.nodes.commands import ReportNode, SetNodeStatus
-from volstore.core.nodes.rows import NodeInfo, reported
-from volstore.core.schedules.rows import VolumeSchedule
-from volstore.core.state import State
-from volstore.core.volume_backups import catalogue
-from volstore.core.volume_backups.rows import Saved, Target
-from volstore.core.volume_backups.settings import DAY, NIGHTLY
-from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
-from volstore.core.volumes.rows import Capability, Topology, Volume
+from tests.registry.core.machine import SECOND, Machine, allocation, fingerprint, node
+from volstore.registry.core.attachments.commands import ReportAttachments
+from volstore.registry.core.attachments.rows import TargetState, VolumeState
+from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
+from volstore.registry.core.claims.commands import ClaimVolume
+from volstore.registry.core.claims.rows import WRITE
+from volstore.registry.core.classes.rows import Schedule
+from volstore.registry.core.lifecycle.rows import FullDisk, VolumeSnapshot
+from volstore.registry.core.namespaces.commands import PutNamespace
+from volstore.registry.core.nodes.commands import ReportNode, SetNodeStatus
+from volstore.registry.core.nodes.rows import NodeInfo, reported
+from volstore.registry.core.schedules.rows import VolumeSchedule
+from volstore.registry.core.state import State
+from volstore.registry.core.volume_backups import catalogue
+from volstore.registry.core.volume_backups.rows import Saved, Target
+from volstore.registry.core.volume_backups.settings import DAY, NIGHTLY
+from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
+from volstore.registry.core.volumes.rows import Capability, Topology, Volume
 
 NAMESPACES = {"default": 40, "shop": 25, "analytics": 20, "ci": 10, "search": 4, "lab": 1}
 """The share of the volumes that each namespace has, in percent."""

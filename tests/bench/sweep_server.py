@@ -15,7 +15,7 @@ import sys
 import time
 from pathlib import Path
 
-from volstore.server import gc_policy, watched_fsm
+from volstore.registry.server import gc_policy, watched_fsm
 
 TICK = 0.005
 

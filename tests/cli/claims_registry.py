@@ -8,12 +8,12 @@ from collections.abc import AsyncIterator
 import pytest
 import structlog
 
-from tests.core.machine import allocation, controller, fingerprint, node, put_node, put_volumes, volume
-from tests.http.registry import InProcessRegistry
-from volstore.api.routes import api_server
-from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
-from volstore.core.commands import Command
-from volstore.http.server.settings import HttpSettings
+from tests.registry.core.machine import allocation, controller, fingerprint, node, put_node, put_volumes, volume
+from tests.registry.http.registry import InProcessRegistry
+from volstore.registry.api.routes import api_server
+from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
+from volstore.registry.core.commands import Command
+from volstore.registry.http.server.settings import HttpSettings
 
 ALLOCATION = "765d86f7-cdf4-f1ea-2437-f4adaababa28"
 NODE = "00000001-1111-2222-3333-000000000001"

@@ -15,14 +15,14 @@ import structlog
 from aiohttp import web
 
 from tests.cli.recorded import RecordedServer
-from tests.http.cluster_admin import OneNode
-from tests.http.registry import InProcessRegistry
-from volstore.api.operator.endpoints import operator_routes
-from volstore.api.routes import api_server
+from tests.registry.http.cluster_admin import OneNode
+from tests.registry.http.registry import InProcessRegistry
 from volstore.cli import main
-from volstore.http.server.server import HttpServer
-from volstore.http.server.settings import HttpSettings
-from volstore.server.sample import sample_nodes
+from volstore.registry.api.operator.endpoints import operator_routes
+from volstore.registry.api.routes import api_server
+from volstore.registry.http.server.server import HttpServer
+from volstore.registry.http.server.settings import HttpSettings
+from volstore.registry.server.sample import sample_nodes
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,12 +8,12 @@ from collections.abc import AsyncIterator
 import pytest
 import structlog
 
-from tests.http.cluster_admin import OneNode
-from tests.http.registry import InProcessRegistry
-from volstore.api.operator.endpoints import operator_routes
-from volstore.api.routes import api_server
-from volstore.http.server.settings import HttpSettings
-from volstore.server.sample import sample_nodes
+from tests.registry.http.cluster_admin import OneNode
+from tests.registry.http.registry import InProcessRegistry
+from volstore.registry.api.operator.endpoints import operator_routes
+from volstore.registry.api.routes import api_server
+from volstore.registry.http.server.settings import HttpSettings
+from volstore.registry.server.sample import sample_nodes
 
 
 @pytest.fixture

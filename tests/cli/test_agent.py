@@ -15,7 +15,7 @@ from pathlib import Path
 
 from tests.cli.conftest import Cli
 from volstore.client import Connection, SyncClient
-from volstore.server.offline import DEV_MARKER
+from volstore.registry.server.offline import DEV_MARKER
 
 AGENT = ("-c", "import sys; from volstore.cli import main; sys.exit(main())", "agent", "--dev")
 ANY_PORT = ("-http-addr=127.0.0.1:0", "-raft-addr=127.0.0.1:0")

@@ -10,10 +10,10 @@ import pytest
 from tests.cli.claims_registry import ALLOCATION, NODE, registry
 from tests.cli.conftest import Cli
 from tests.cli.recorded import RecordedServer
-from tests.core.machine import allocation, claim_volume, controller, node, put_node, put_volumes, volume
-from tests.http.registry import InProcessRegistry
-from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocationsAnywhere
-from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
+from tests.registry.core.machine import allocation, claim_volume, controller, node, put_node, put_volumes, volume
+from tests.registry.http.registry import InProcessRegistry
+from volstore.registry.core.claims.allocation_commands import DeleteAllocation, PutAllocationsAnywhere
+from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
 
 __all__ = ["registry"]
 

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from tests.cli.conftest import Cli
-from tests.http.conftest import Api, serve
 from tests.process.agents import until
+from tests.registry.http.conftest import Api, serve
 from volstore.cli.events import in_words
 from volstore.client import ClientError, Connection, SyncClient
 from volstore.protocol.topics import TOPICS

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from tests.cli.conftest import write
 from tests.cli.volumes.helpers import block
-from tests.core.attachments.helpers import managed
+from tests.registry.core.attachments.helpers import managed
 from tests.saved import SAVED
 from volstore.cli.nodes import fences
 

@@ -8,8 +8,8 @@ import time
 
 import pytest
 
-from tests.core.replicas.cluster import hosts, work
-from tests.ui.hosts import send
+from tests.registry.core.replicas.cluster import hosts, work
+from tests.registry.ui.hosts import send
 from volstore.cli_common.names import FIRST_SCREENS
 
 

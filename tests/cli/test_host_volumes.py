@@ -10,13 +10,13 @@ from msgspec.structs import replace
 
 from tests.cli.conftest import Cli, write
 from tests.cli.own_server import registry
-from tests.core.machine import allocation, node, put_node, put_volumes, volume
-from tests.http.registry import InProcessRegistry
-from volstore.core.claims.allocation_commands import PutAllocations
-from volstore.core.nodes.commands import ReportNode
-from volstore.core.nodes.rows import SeenVolume, reported
+from tests.registry.core.machine import allocation, node, put_node, put_volumes, volume
+from tests.registry.http.registry import InProcessRegistry
 from volstore.formats.hcl import host_volume_file
 from volstore.formats.hcl.volume_file import VolumeFileError
+from volstore.registry.core.claims.allocation_commands import PutAllocations
+from volstore.registry.core.nodes.commands import ReportNode
+from volstore.registry.core.nodes.rows import SeenVolume, reported
 
 __all__ = ["registry"]
 

@@ -4,11 +4,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.core.standbys import KEY, claim, leave, running
+from tests.registry.core.standbys import KEY, claim, leave, running
 from volstore.cli.attachments.standbys import _standby
-from volstore.core.standbys.commands import MoveVolume
-from volstore.core.standbys.rows import Standing
-from volstore.core.standbys.standing import ReportStanding
+from volstore.registry.core.standbys.commands import MoveVolume
+from volstore.registry.core.standbys.rows import Standing
+from volstore.registry.core.standbys.standing import ReportStanding
 
 
 @pytest.mark.parametrize(

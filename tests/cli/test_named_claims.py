@@ -4,7 +4,7 @@ import shlex
 
 import pytest
 
-from tests.core.machine import put_volumes, volume
+from tests.registry.core.machine import put_volumes, volume
 
 
 @pytest.fixture

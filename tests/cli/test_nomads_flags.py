@@ -9,10 +9,10 @@ import sys
 import pytest
 
 from tests.cli.conftest import Cli, Registries, write
-from tests.core.machine import controller, node, put_node, volume
-from tests.http.conftest import stub
-from tests.http.registry import InProcessRegistry
-from volstore.core.volumes.commands import RegisterVolumes
+from tests.registry.core.machine import controller, node, put_node, volume
+from tests.registry.http.conftest import stub
+from tests.registry.http.registry import InProcessRegistry
+from volstore.registry.core.volumes.commands import RegisterVolumes
 
 
 @pytest.fixture

@@ -12,12 +12,12 @@ from msgspec.structs import replace
 
 from tests.cli.conftest import Cli, write
 from tests.cli.own_server import registry
-from tests.core.machine import volume
-from tests.http.registry import InProcessRegistry
-from volstore.api import history as endpoint
+from tests.registry.core.machine import volume
+from tests.registry.http.registry import InProcessRegistry
 from volstore.cli import history
-from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
-from volstore.server.sample import try_next
+from volstore.registry.api import history as endpoint
+from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
+from volstore.registry.server.sample import try_next
 
 __all__ = ["registry"]
 

@@ -7,16 +7,16 @@ import shlex
 import pytest
 from msgspec.structs import replace
 
-from tests.core.attachments.helpers import managed
-from tests.core.machine import allocation, fingerprint, node, put_node, volume
 from tests.pasted import agreed
-from volstore.core.attachments.commands import ReportAttachments
-from volstore.core.attachments.rows import TargetState, VolumeState
-from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
-from volstore.core.claims.commands import ClaimVolume
-from volstore.core.claims.rows import WRITE
-from volstore.core.nodes.commands import SetNodeStatus
-from volstore.core.volumes.commands import RegisterVolumes
+from tests.registry.core.attachments.helpers import managed
+from tests.registry.core.machine import allocation, fingerprint, node, put_node, volume
+from volstore.registry.core.attachments.commands import ReportAttachments
+from volstore.registry.core.attachments.rows import TargetState, VolumeState
+from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
+from volstore.registry.core.claims.commands import ClaimVolume
+from volstore.registry.core.claims.rows import WRITE
+from volstore.registry.core.nodes.commands import SetNodeStatus
+from volstore.registry.core.volumes.commands import RegisterVolumes
 
 
 def named(id, name):

@@ -1,4 +1,4 @@
-"""`volstore service install` meets a unit in each phase of systemd's restarts. tests/hosts has a real systemd."""
+"""`volstore service install` meets a unit in each phase of systemd's restarts. tests/real_hosts has a real systemd."""
 
 import contextlib
 from types import SimpleNamespace

@@ -1,10 +1,10 @@
-"""`volstore service logs` chooses the journal, or names the holder. tests/hosts has a real journal."""
+"""`volstore service logs` chooses the journal, or names the holder. tests/real_hosts has a real journal."""
 
 import shlex
 
 import pytest
 
-from tests.core.standbys import with_inventories
+from tests.registry.core.standbys import with_inventories
 from volstore.setup import run_unit
 
 

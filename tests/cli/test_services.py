@@ -4,13 +4,13 @@ import json
 
 import pytest
 
-from tests.core.machine import volume
-from tests.core.standbys import KEY, finds, with_inventories
+from tests.registry.core.machine import volume
+from tests.registry.core.standbys import KEY, finds, with_inventories
 from volstore.cli import services
 from volstore.client import Client, Connection
-from volstore.core.failover.commands import SetFailover
-from volstore.core.standbys.inventories import ReportFindings, ReportRemarks
-from volstore.core.standbys.rows import Findings, Inventory, Remarks
+from volstore.registry.core.failover.commands import SetFailover
+from volstore.registry.core.standbys.inventories import ReportFindings, ReportRemarks
+from volstore.registry.core.standbys.rows import Findings, Inventory, Remarks
 
 
 @pytest.fixture

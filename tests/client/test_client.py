@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from tests.http.conftest import Api, serve, volume
-from tests.http.guarded import served
 from tests.process.agents import free_ports
+from tests.registry.http.conftest import Api, serve, volume
+from tests.registry.http.guarded import served
 from volstore.client import (
     Allocation,
     BadAnswer,
@@ -29,8 +29,8 @@ from volstore.client import (
 )
 from volstore.client.exchange import Answer, Request
 from volstore.client.over_aiohttp import OverAiohttp
-from volstore.core.acl.commands import PutAclPolicy
-from volstore.core.acl.policy import parse_policy
+from volstore.registry.core.acl.commands import PutAclPolicy
+from volstore.registry.core.acl.policy import parse_policy
 
 
 @pytest.fixture

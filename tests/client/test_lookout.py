@@ -8,17 +8,17 @@ from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
-from tests.http.cluster_admin import OneNode
-from tests.http.routes import API
+from tests.registry.http.cluster_admin import OneNode
+from tests.registry.http.routes import API
 from tests.simulation.loop import NodeLoop, Scheduler
-from volstore.api.operator.endpoints import operator_routes
 from volstore.client import Client, Connection, HttpError, Unreachable, Volume
 from volstore.client.errors import refused, silent
 from volstore.client.exchange import Answer
 from volstore.client.members import MEMBERS, NEVER_REPEATED
 from volstore.client.over_aiohttp import OverAiohttp
-from volstore.core.store.outcomes import TOO_MANY_OF_ONE
 from volstore.protocol.probes import READY, SOCKET_HEADER
+from volstore.registry.api.operator.endpoints import operator_routes
+from volstore.registry.core.store.outcomes import TOO_MANY_OF_ONE
 
 A, B, C, PROXY = (f"10.0.0.{number}" for number in (1, 2, 3, 9))
 ALL = f"{A},{B},{C}"

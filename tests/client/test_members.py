@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from tests.http.conftest import Api, serve, volume
+from tests.registry.http.conftest import Api, serve, volume
 from volstore.client import BadAddress, Client, Connection, HttpError, SyncClient, Unreachable, Volume
 from volstore.client.errors import broken, refused
 from volstore.client.exchange import Answer, Request

@@ -5,8 +5,8 @@ import json
 
 import pytest
 
-from tests.http.conftest import Api
-from tests.http.conftest import api as api
+from tests.registry.http.conftest import Api
+from tests.registry.http.conftest import api as api
 from volstore.client import Client, Connection, HttpError, SyncClient, Unreachable, Volume
 from volstore.client.over_aiohttp import OverAiohttp
 

@@ -7,8 +7,8 @@ import threading
 import pytest
 
 from tests.cli.conftest import cli as cli
-from tests.http.conftest import serve, volume
 from tests.process.agents import until
+from tests.registry.http.conftest import serve, volume
 from volstore.client import Client, Connection, SyncClient, Volume
 
 FOR_EVER = 3600.0

@@ -13,8 +13,8 @@ import pytest
 import re2
 
 from volstore.common import libraries
-from volstore.node import daemon
-from volstore.node.settings import load
+from volstore.hosts.node import daemon
+from volstore.hosts.node.settings import load
 
 
 async def test_the_installed_libraries_have_all_names():

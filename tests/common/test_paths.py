@@ -7,9 +7,9 @@ import pytest
 
 from cluster.disk import RealDisk
 from volstore.common import paths
-from volstore.node.backups import new_disk
+from volstore.hosts.node.backups import new_disk
 from volstore.plugins.replicated import lvm_filter, pool_file
-from volstore.server import cluster_admin
+from volstore.registry.server import cluster_admin
 from volstore.setup import handover
 from volstore.tls import trust
 

@@ -8,12 +8,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from volstore.api.login.provider import ProviderError, ask
 from volstore.client import Unreachable
 from volstore.client.exchange import Request
 from volstore.client.over_aiohttp import OverAiohttp
 from volstore.common.reasons import reason_of
-from volstore.http.server.members import MembersClient, MemberUnreachable
+from volstore.registry.api.login.provider import ProviderError, ask
+from volstore.registry.http.server.members import MembersClient, MemberUnreachable
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from volstore.common.settings import ConfigError, Setting, Table
 from volstore.common.text_files import Unreadable, decode, parse_json, parse_token, parse_toml
 from volstore.drill.scenario import ScenarioError, find
 from volstore.drill.targets.existing import read_cluster_file
-from volstore.server.config.keys import create_keys, read_keys
+from volstore.registry.server.config.keys import create_keys, read_keys
 
 TOKEN = "0a1b2c3d-0000-4000-8000-00000000000f"
 saved = pytest.mark.parametrize("save", SAVED.values(), ids=SAVED)

@@ -19,23 +19,23 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.core.attachments.helpers import fleet
-from tests.http.cluster_admin import ONE_NODE
-from tests.http.routes import API, ENDLESS
 from tests.problems import seen
+from tests.registry.core.attachments.helpers import fleet
+from tests.registry.http.cluster_admin import ONE_NODE
+from tests.registry.http.routes import API, ENDLESS
 from volstore.agent.config import SETUP_RAFT_MULTIPLIER, load
-from volstore.api.attachments import storage, usage
-from volstore.api.health import metrics as health
-from volstore.api.operator.cluster import metrics_route, monitor_route
-from volstore.api.operator.endpoints import operator_routes
-from volstore.api.unsupported import why_not
-from volstore.core.state import State
-from volstore.core.store.errors import ApiError
-from volstore.core.usage.board import Board
-from volstore.core.usage.storage_board import StorageBoard
-from volstore.http.server.request_metrics import RequestFigures
-from volstore.http.server.router import Router
 from volstore.metrics import Figures, as_text, families
+from volstore.registry.api.attachments import storage, usage
+from volstore.registry.api.health import metrics as health
+from volstore.registry.api.operator.cluster import metrics_route, monitor_route
+from volstore.registry.api.operator.endpoints import operator_routes
+from volstore.registry.api.unsupported import why_not
+from volstore.registry.core.state import State
+from volstore.registry.core.store.errors import ApiError
+from volstore.registry.core.usage.board import Board
+from volstore.registry.core.usage.storage_board import StorageBoard
+from volstore.registry.http.server.request_metrics import RequestFigures
+from volstore.registry.http.server.router import Router
 from volstore.tls.certificates import Role, create_authority, role_name
 
 DEPLOY = Path(__file__).parents[2] / "deploy"

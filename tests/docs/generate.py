@@ -9,25 +9,25 @@ from pathlib import Path
 
 from prometheus_client.core import Metric
 
-from tests.core.attachments.helpers import fleet
-from tests.core.replicas.troubles import catching_up
 from tests.problems import seen
-from tests.ui import answer_types
+from tests.registry.core.attachments.helpers import fleet
+from tests.registry.core.replicas.troubles import catching_up
+from tests.registry.ui import answer_types
 from volstore.agent.settings import SETTINGS
-from volstore.api.attachments import storage, usage
-from volstore.api.health import metrics as health
-from volstore.api.operator.cluster_admin import PeerView, ServerStatus
 from volstore.common.settings import Setting
-from volstore.core.problem import KINDS, NOTICE, PROBLEM
-from volstore.core.usage.board import Board
-from volstore.core.usage.storage_board import SPACE, Limit, Report, StorageBoard
-from volstore.http.limits.capacity import Admission, Outgoing
-from volstore.http.limits.scheduler import Scheduler
-from volstore.http.server.registry import ServerView
-from volstore.http.server.request_metrics import RequestFigures
+from volstore.hosts.node.settings import SETTINGS as NODE_SETTINGS
 from volstore.metrics import Figures, families
-from volstore.node.settings import SETTINGS as NODE_SETTINGS
 from volstore.protocol import refusals
+from volstore.registry.api.attachments import storage, usage
+from volstore.registry.api.health import metrics as health
+from volstore.registry.api.operator.cluster_admin import PeerView, ServerStatus
+from volstore.registry.core.problem import KINDS, NOTICE, PROBLEM
+from volstore.registry.core.usage.board import Board
+from volstore.registry.core.usage.storage_board import SPACE, Limit, Report, StorageBoard
+from volstore.registry.http.limits.capacity import Admission, Outgoing
+from volstore.registry.http.limits.scheduler import Scheduler
+from volstore.registry.http.server.registry import ServerView
+from volstore.registry.http.server.request_metrics import RequestFigures
 
 DOCS = Path(__file__).parents[2] / "docs"
 _MARK = "<!-- Written by `make docs` from the code. Change the code's texts, not this file. -->"

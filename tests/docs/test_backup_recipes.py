@@ -6,8 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.csi.world import needs_root
-from tests.node.backups.servers import program
+from tests.hosts.csi.world import needs_root
+from tests.hosts.node.backups.servers import program
 
 pytestmark = needs_root
 

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from tests.csi.world import needs_root
+from tests.hosts.csi.world import needs_root
 from tests.pasted import PORT, Step, outputs, steps
 from tests.process.agents import free_ports, until
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from tests.docs.tables import names, rows
-from volstore.api import classes
-from volstore.api.volumes import body
-from volstore.core.claims import rules
-from volstore.core.classes.commands import planned
-from volstore.core.state import State
-from volstore.core.volumes.rows import ACCESS_MODES_TODAY, READER_AS_INIT_WRITES, SINGLE_NODE_MODES
 from volstore.formats.hcl import class_file, volume_file
+from volstore.registry.api import classes
+from volstore.registry.api.volumes import body
+from volstore.registry.core.claims import rules
+from volstore.registry.core.classes.commands import planned
+from volstore.registry.core.state import State
+from volstore.registry.core.volumes.rows import ACCESS_MODES_TODAY, READER_AS_INIT_WRITES, SINGLE_NODE_MODES
 
 PAGE = "reference/fields.md"
 

@@ -7,8 +7,8 @@ import re
 import pytest
 
 from tests.docs.generate import DOCS, pages
-from tests.ui import answer_types
-from volstore.node.settings import SETTINGS
+from tests.registry.ui import answer_types
+from volstore.hosts.node.settings import SETTINGS
 from volstore.protocol import refusals
 
 

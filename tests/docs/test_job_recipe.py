@@ -5,16 +5,24 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.csi.world import needs_root
+from tests.hosts.csi.world import needs_root
 from tests.process.builds import OPEN_LEVEL, at_the_open_level
 
 pytestmark = needs_root
 ROOT = Path(__file__).parents[2]
 _STEP = re.compile(r"(?:at the end|in a new file (\S+)) of `(volstore/[\w/.]+)`.*?```python\n(.*?)```", re.DOTALL)
 _LINES = (
-    ("volstore/core/codec.py", "import volstore.core.", "import volstore.core.lifecycle.scrubbing\n"),
-    ("volstore/node/daemon.py", "from volstore.node.", "from volstore.node.lifecycle.scrubbing import scrub\n"),
-    ("volstore/node/daemon.py", "**backups.functions", '"scrub": partial(scrub, access),'),
+    (
+        "volstore/registry/core/codec.py",
+        "import volstore.registry.core.",
+        "import volstore.registry.core.lifecycle.scrubbing\n",
+    ),
+    (
+        "volstore/hosts/node/daemon.py",
+        "from volstore.hosts.node.",
+        "from volstore.hosts.node.lifecycle.scrubbing import scrub\n",
+    ),
+    ("volstore/hosts/node/daemon.py", "**backups.functions", '"scrub": partial(scrub, access),'),
 )
 """What the recipe adds to existing lists: the file, the text before which it goes, and the addition."""
 _APART = ("unshare", "--net", "--mount", "--propagation", "private", "--pid", "--fork", "--kill-child", "--mount-proc")

@@ -21,7 +21,7 @@ _BETWEEN_LINES_OF_A_STRING = re.compile(r'"\s*\n\s*f?"')
 
 def test_every_message_on_the_page_of_troubleshooting_is_in_the_source():
     files = [file for package in ("volstore", "cluster") for file in (ROOT / package).rglob("*.py")]
-    files += (ROOT / "volstore/ui").rglob("*.js")
+    files += (ROOT / "volstore/registry/ui").rglob("*.js")
     source = "\n".join(_BETWEEN_LINES_OF_A_STRING.sub("", file.read_text(encoding="utf-8")) for file in files)
     pages = (ROOT / "docs/guides/troubleshooting.md", ROOT / "docs/reference/messages.md")
     tables = "".join(page.read_text(encoding="utf-8").partition("\n## ")[2] for page in pages)
@@ -47,7 +47,7 @@ def test_every_page_and_heading_that_the_product_names_exists():
     names = [name for name in tracked("volstore", "cluster", "deploy", "Makefile") if (ROOT / name).is_file()]
     sources = {name: (ROOT / name).read_text(encoding="utf-8", errors="replace") for name in names}
     named = {name: source for name, source in sources.items() if "docs/" in source}
-    assert "volstore/api/operator/health.py" in named
+    assert "volstore/registry/api/operator/health.py" in named
     assert [(name, place) for name, source in named.items() for place in missing_places(source)] == []
 
 

@@ -7,14 +7,14 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from tests.drill.recorded import recorded
-from tests.http.cluster_admin import ONE_NODE
-from volstore.core.state import State
+from tests.registry.http.cluster_admin import ONE_NODE
 from volstore.drill.report import summary
 from volstore.drill.scenario import read
 from volstore.drill.targets import existing
 from volstore.drill.targets.target import FaultKind
-from volstore.http.server.request_metrics import RequestFigures
 from volstore.metrics import Figures, families
+from volstore.registry.core.state import State
+from volstore.registry.http.server.request_metrics import RequestFigures
 from volstore.tls.certificates import create_authority
 
 DOCS = Path(__file__).parents[2] / "docs"

@@ -18,7 +18,6 @@ import pytest
 
 from tests.drill.histories import ANY, KEPT, LINEARIZABLE, ORDER
 from tests.process.agents import Agent, agents, until
-from volstore.core.store.outcomes import CAPACITY, KEPT_FOR
 from volstore.drill.checks.final_state import read_finals
 from volstore.drill.checks.outage import outages
 from volstore.drill.checks.promises import judge
@@ -29,6 +28,7 @@ from volstore.drill.run import wait_until_healthy
 from volstore.drill.scenario import LoadSettings
 from volstore.drill.targets.target import Access, TargetServer
 from volstore.drill.volumes import NAMESPACE, prepare, remove_volumes, volume_body
+from volstore.registry.core.store.outcomes import CAPACITY, KEPT_FOR
 
 
 def clock() -> Callable[[], float]:

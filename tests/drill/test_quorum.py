@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from volstore.api.operator.health import LAG
 from volstore.drill.scenario import too_few
+from volstore.registry.api.operator.health import LAG
 
 
 def health(count: int = 3, **changed: dict[str, Any]) -> dict[str, Any]:

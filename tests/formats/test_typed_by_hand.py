@@ -10,7 +10,7 @@ from volstore.common.settings import ConfigError
 from volstore.common.units import size_doubt
 from volstore.formats.hcl import class_file, volume_file
 from volstore.formats.toml import toml
-from volstore.node import settings as node_settings
+from volstore.hosts.node import settings as node_settings
 
 
 def a_class(lines):

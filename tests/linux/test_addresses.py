@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.csi.world import needs_root
+from tests.hosts.csi.world import needs_root
 from volstore.linux import addresses
 
 pytestmark = needs_root
@@ -81,7 +81,7 @@ async def test_an_address_never_changes_the_way_to_a_routed_server(run, commands
 _PLACED_BESIDE_A_CONNECTION = """
 import asyncio, socket, sys
 from volstore.linux import addresses
-from volstore.node.frontends.left_addresses import _run
+from volstore.hosts.node.frontends.left_addresses import _run
 client = socket.socket(); client.setblocking(False); client.connect_ex(("192.0.2.3", 4646))
 print(asyncio.run(addresses.place(addresses.parse(sys.argv[1]), _run)))
 """
@@ -139,7 +139,7 @@ async def test_two_services_in_a_network_without_the_host_leave_one_by_one(run, 
 _CONNECTED = """
 import asyncio, socket, sys
 from volstore.linux import addresses
-from volstore.node.frontends.left_addresses import _run
+from volstore.hosts.node.frontends.left_addresses import _run
 moving, own = addresses.parse(sys.argv[1]), sys.argv[2]
 server = socket.create_server((own, 80), family=socket.AF_INET6 if ":" in own else socket.AF_INET)
 clients = [socket.create_connection((own, 80), 5, (source, 0)) for source in (str(moving.interface.ip), own)]

@@ -15,11 +15,11 @@ import time
 from functools import partial
 from pathlib import Path
 
-from tests.hosts.root import PATH
 from tests.machines import program
 from tests.machines.cache import cached
 from tests.machines.disks import USUAL, Model, copy_sparse
 from tests.machines.lab import HUB, SAN, Lab, at_once
+from tests.real_hosts.root import PATH
 
 NAS = "10.0.0.9"
 """Guests also know it by the name `nas`."""

@@ -10,7 +10,7 @@ import asyncio
 import json
 import sys
 
-from volstore.csi.calls import CallFailed, Driver
+from volstore.hosts.csi.calls import CallFailed, Driver
 
 
 async def call(driver, name, request):

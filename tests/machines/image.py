@@ -1,8 +1,8 @@
 """The disk and the kernel of the lab's guests, built once by `python -m tests.machines.image` or by the first test.
 
-A guest has the Debian of tests/hosts, but with Debian's own kernel, because DRBD, NFS, iSCSI and LVM live in the
-kernel, and the hosts of tests/hosts have only the kernel of the machine. The variable LAB_CACHE names the folder that
-keeps the result. Nothing is installed on the machine.
+A guest has the Debian of tests/real_hosts, but with Debian's own kernel, because DRBD, NFS, iSCSI and LVM live in the
+kernel, and the hosts of tests/real_hosts have only the kernel of the machine. The variable LAB_CACHE names the folder
+that keeps the result. Nothing is installed on the machine.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.hosts import root as hosts_root
+from tests.real_hosts import root as hosts_root
 
 DISK_BYTES = 8 * 2**30
 _IS_12 = hosts_root.SUITE == "bookworm"

@@ -16,10 +16,10 @@ import time
 from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
-from tests.hosts.host import remove_cgroup
-from tests.hosts.root import cache_folder
 from tests.machines.clock import Clock
 from tests.machines.machine import Machine
+from tests.real_hosts.host import remove_cgroup
+from tests.real_hosts.root import cache_folder
 
 HUB, SAN = "10.0.0.1", "10.0.0.8"
 

@@ -11,9 +11,9 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from tests.hosts.host import CHECKOUT, PYTHON_NAME
 from tests.machines import program
 from tests.machines.cache import cached
+from tests.real_hosts.host import CHECKOUT, PYTHON_NAME
 from tests.releases import trees
 
 _AROUND_THE_PROGRAM = """import pathlib, re, sys, deb

@@ -14,9 +14,9 @@ import sys
 from functools import cache, partial
 from pathlib import Path
 
-from tests.hosts.host import CHECKOUT, LIBRARIES, PYTHON_NAME
-from tests.hosts.root import PYTHON
 from tests.machines.cache import cached, digest
+from tests.real_hosts.host import CHECKOUT, LIBRARIES, PYTHON_NAME
+from tests.real_hosts.root import PYTHON
 
 _PRODUCT = ("volstore", "cluster", "deploy")
 PLACES = {path: f"/opt/libraries/{number}" for number, path in enumerate(LIBRARIES)}

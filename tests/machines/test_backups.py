@@ -10,11 +10,11 @@ from functools import partial
 
 import pytest
 
-from tests.hosts.paused_backups import recipe
-from tests.hosts.root import POSTGRESQL
 from tests.machines import lvm
 from tests.machines.cluster import EXPORT, Cluster, until
 from tests.machines.lab import HUB, Lab, at_once
+from tests.real_hosts.paused_backups import recipe
+from tests.real_hosts.root import POSTGRESQL
 
 TARGET = f"rest:http://{HUB}:8000/"
 BANK = "/opt/source/tests/plugins/dir/bank.py"
@@ -146,7 +146,7 @@ def check_that_a_write_on_another_host_is_noticed(cluster, a):
 
 
 def check_that_a_container_of_crun_and_systemd_is_paused(cluster, a):
-    """tests/hosts has only runc, and cgroups without controllers."""
+    """tests/real_hosts has only runc, and cgroups without controllers."""
     a.import_busybox()
     cluster.sh("volstore volume create nfs-log --class nfs; volstore volume backup schedule nfs-log --pause 60s")
     writing = "sh -c 'while sleep 0.2; do date >>/data/log; done'"

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.hosts.host import CHECKOUT
 from tests.machines.cluster import until
 from tests.machines.lab import at_once
+from tests.real_hosts.host import CHECKOUT
 
 PAGE = (CHECKOUT / "docs/setups/drivers.md").read_text()
 

@@ -9,9 +9,9 @@ import threading
 import time
 
 from tests import vcenter
-from tests.hosts.host import CHECKOUT
 from tests.machines.cluster import until
 from tests.machines.lab import HUB, at_once
+from tests.real_hosts.host import CHECKOUT
 
 DISK = "/dev/disk/by-id/virtio-shared2"
 WRITER = f"""while :; do
@@ -29,7 +29,7 @@ while True:
 PLUGIN = f"""[Unit]
 Before=volstore-node.service
 [Service]
-ExecStart=/opt/volstore/bin/python -m tests.hosts.ext4_plugin {DISK}
+ExecStart=/opt/volstore/bin/python -m tests.real_hosts.ext4_plugin {DISK}
 Restart=always
 [Install]
 WantedBy=multi-user.target

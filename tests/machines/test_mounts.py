@@ -11,8 +11,8 @@ _SHARE += "guest ok = yes\nforce user = root\n"
 _PROBE = """
 import asyncio
 from volstore.linux.mounts import mountinfo
-from volstore.node.host import probes
-from volstore.node.own_disk import why_unwritable
+from volstore.hosts.node.host import probes
+from volstore.hosts.node.own_disk import why_unwritable
 print(*(fault.text for fault in asyncio.run(probes.faults(mountinfo.read(), ["/mnt/ext4"], [])).values()))
 print(why_unwritable("/mnt/ext4"), end="")
 """

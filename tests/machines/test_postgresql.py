@@ -9,11 +9,11 @@ import shlex
 import signal
 from functools import partial
 
-from tests.hosts.host import CHECKOUT
-from tests.hosts.root import POSTGRESQL
 from tests.machines import lvm
 from tests.machines.cluster import until
 from tests.machines.lab import SAN, at_once
+from tests.real_hosts.host import CHECKOUT
+from tests.real_hosts.root import POSTGRESQL
 
 EXAMPLE = (CHECKOUT / "docs/setups/fencing.md").read_text().split("\n## Example: PostgreSQL")[1].split("\n## ")[0]
 BLOCKS = re.findall(r"^```\w+\n(.*?)^```$", EXAMPLE.replace("/usr/lib/postgresql/15/bin", POSTGRESQL), re.M | re.S)

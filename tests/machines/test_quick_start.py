@@ -3,8 +3,8 @@
 import re
 from functools import partial
 
-from tests.hosts.host import CHECKOUT
 from tests.machines.lab import at_once
+from tests.real_hosts.host import CHECKOUT
 
 QUICK_START = (CHECKOUT / "docs/setups/nfs.md").read_text()
 

@@ -7,14 +7,14 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.hosts.host import CHECKOUT
 from tests.machines.cluster import until
 from tests.machines.lab import at_once
 from tests.machines.pools import FILE
 from tests.machines.replicas import PATH, VOLUME
 from tests.machines.test_replicas_storage import cures, take_image, times_gone_back, write_marked_file
 from tests.machines.three_hosts import SHARED_DISK
-from volstore.node.replicas.comparing import BLOCK, PIECE
+from tests.real_hosts.host import CHECKOUT
+from volstore.hosts.node.replicas.comparing import BLOCK, PIECE
 
 # This prints where a file has a text: as a block of that file, and as a block of its disk. The ioctl is FIBMAP.
 _LOCATE = """import fcntl, mmap, os, sys

@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.hosts.host import CHECKOUT
 from tests.machines.cluster import EXPORT, NAS, nfs_nodes, until
 from tests.machines.lab import at_once
+from tests.real_hosts.host import CHECKOUT
 
 UNIT = """\
 [Unit]

@@ -11,11 +11,11 @@ from functools import partial
 
 import pytest
 
-from tests.hosts.host import CHECKOUT
 from tests.machines.lab import at_once
 from tests.machines.test_replicas_root_disks import SETTINGS
 from tests.machines.three_hosts import IMAGE, commands_of, turns_of
 from tests.pasted import agreed, steps
+from tests.real_hosts.host import CHECKOUT
 
 PAGE = CHECKOUT / "docs/guides/tasks.md"
 INSTALL = commands_of(3)[1][0]

@@ -13,12 +13,12 @@ import subprocess
 import sys
 from functools import partial
 
-from tests.hosts.host import CHECKOUT
-from tests.hosts.root import POSTGRESQL
 from tests.invitations import with_tokens
 from tests.machines import package
 from tests.machines.lab import HUB, at_once
 from tests.machines.replicas import Replicas
+from tests.real_hosts.host import CHECKOUT
+from tests.real_hosts.root import POSTGRESQL
 
 GUIDE = (CHECKOUT / "docs/guides/database.md").read_text()
 STEPS = re.split(r"^\*\*\d\. ", GUIDE, flags=re.M)

@@ -3,7 +3,7 @@
 import re
 import subprocess
 
-from tests.hosts.host import CHECKOUT
+from tests.real_hosts.host import CHECKOUT
 
 
 def set_up(a, *others):

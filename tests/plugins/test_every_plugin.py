@@ -15,8 +15,8 @@ import pytest
 from tests.plugins.replicated.model import ADDRESS
 from volstore import shipped
 from volstore.cli.setup import node as setup_node
-from volstore.csi import messages
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi import messages
+from volstore.hosts.csi.serving import Refusal
 from volstore.protocol import plugin_properties
 from volstore.setup.machine import Machine
 from volstore.setup.storage import storages_of

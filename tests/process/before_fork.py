@@ -2,9 +2,9 @@
 
 from importlib import import_module
 
-from volstore.core.state import State
+from volstore.registry.core.state import State
 
-for name in ("volstore.cli.agent", "volstore.server.process", "volstore.tls.revocation"):
+for name in ("volstore.cli.agent", "volstore.registry.server.process", "volstore.tls.revocation"):
     import_module(name)
 
 State()  # The first one has msgspec read the types of all rows.

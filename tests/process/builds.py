@@ -14,7 +14,7 @@ from typing import NamedTuple
 import pytest
 
 from tests.releases.trees import check_out
-from volstore.core.store.levels import FLOOR, LEVEL
+from volstore.registry.core.store.levels import FLOOR, LEVEL
 
 HERE = Path(__file__).parents[2]
 
@@ -53,7 +53,7 @@ OPEN_LEVEL = max(LEVEL, RELEASES[-1].level + 1)
 _OFTEN = {"cluster/member/applier.py": [("MARK_EVERY = 1024", "MARK_EVERY = 16")]}
 """Members compare their states every few entries: a difference between builds can't hide in a short test."""
 
-_OPEN = {"volstore/core/store/levels.py": [(f"LEVEL = {LEVEL}\n", f"LEVEL = {OPEN_LEVEL}\n")]}
+_OPEN = {"volstore/registry/core/store/levels.py": [(f"LEVEL = {LEVEL}\n", f"LEVEL = {OPEN_LEVEL}\n")]}
 
 _DESCRIBE = f"""
 class DescribeNamespace(Command, frozen=True, tag="describe-namespace"):
@@ -76,9 +76,9 @@ Declaration(
 
 """
 _NEXT = {
-    "volstore/core/store/levels.py": [(f"LEVEL = {LEVEL}\n", f"LEVEL = {LEVEL + 1}\n")],
-    "volstore/core/namespaces/commands.py": [("class DeleteNamespace(", _DESCRIBE + "class DeleteNamespace(")],
-    "volstore/api/namespaces.py": [
+    "volstore/registry/core/store/levels.py": [(f"LEVEL = {LEVEL}\n", f"LEVEL = {LEVEL + 1}\n")],
+    "volstore/registry/core/namespaces/commands.py": [("class DeleteNamespace(", _DESCRIBE + "class DeleteNamespace(")],
+    "volstore/registry/api/namespaces.py": [
         ("import DeleteNamespace, ", "import DeleteNamespace, DescribeNamespace, "),
         (
             "    return command\n",
@@ -115,7 +115,7 @@ def next_build() -> Path:
 @cache
 def mended_build() -> Path:
     """This tree with a mend that needs no new level. It stands in for a later release of this tree's level."""
-    mend = {"volstore/server/leader/duties.py": [("\nSWEEP_EVERY = ", "\nSWEEP_EVERY = 0.5 * ")]}
+    mend = {"volstore/registry/server/leader/duties.py": [("\nSWEEP_EVERY = ", "\nSWEEP_EVERY = 0.5 * ")]}
     return _copy(_OFTEN, mend)
 
 

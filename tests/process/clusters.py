@@ -12,8 +12,8 @@ import aiohttp
 
 from tests.bench.failover import Load
 from tests.process.agents import Agent, add_plugin, agents, formed, free_ports, get, until
-from volstore.backup.archive import unpack
-from volstore.core.state import State
+from volstore.registry.backup.archive import unpack
+from volstore.registry.core.state import State
 
 
 @asynccontextmanager

@@ -10,8 +10,8 @@ from typing import Any
 import aiohttp
 
 from tests.process.agents import Agent, volume
-from volstore.backup.archive import unpack
-from volstore.core.state import State
+from volstore.registry.backup.archive import unpack
+from volstore.registry.core.state import State
 
 AT_ONCE = 200
 HOSTILE = (

@@ -16,7 +16,7 @@ import pytest
 from tests.process.agents import free_ports
 from volstore.cli import main
 from volstore.client import Connection, HttpError, SyncClient
-from volstore.server.dev_node import Mounts
+from volstore.registry.server.dev_node import Mounts
 from volstore.setup.services import Processes
 from volstore.tls.certificates import new_key, public_pem
 

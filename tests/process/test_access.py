@@ -13,7 +13,7 @@ import pytest
 from tests.process.agents import Agent, agents, leader, until
 from tests.process.helpers import Client, bootstrapped
 from volstore.cli import main
-from volstore.server.config.keys import create_keys, rotate_keys
+from volstore.registry.server.config.keys import create_keys, rotate_keys
 
 
 async def test_tokens_survive_and_the_reset_file_of_the_data_directory_allows_one_more_bootstrap(

@@ -14,9 +14,9 @@ from urllib.parse import urlsplit
 import aiohttp
 import pytest
 
-from tests.http.json.hostile_bodies import FULL, SHAPES
 from tests.process.agents import Agent, add_plugin, agents, leader, volume
 from tests.process.helpers import AT_ONCE, HOSTILE
+from tests.registry.http.json.hostile_bodies import FULL, SHAPES
 
 MOST_MIB = 400
 PACE = 0.02

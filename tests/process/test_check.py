@@ -10,11 +10,11 @@ from unittest import mock
 
 import pytest
 
-from tests.csi.world import needs_root
+from tests.hosts.csi.world import needs_root
 from tests.process.sites import a_site, restart
 from volstore.agent.config import ConfigError, load
-from volstore.server.config.check import check
-from volstore.server.config.keys import create_keys
+from volstore.registry.server.config.check import check
+from volstore.registry.server.config.keys import create_keys
 from volstore.setup.services import Processes
 from volstore.tls.certificates import Role, create_authority, create_certificate
 

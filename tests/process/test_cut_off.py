@@ -6,9 +6,9 @@ import shutil
 import aiohttp
 import pytest
 
-from tests.api.events.listening import STREAM, Listener
 from tests.process.agents import add_plugin, agents, formed, get, until, volume
-from volstore.server import offline
+from tests.registry.api.events.listening import STREAM, Listener
+from volstore.registry.server import offline
 
 
 async def test_they_outlast_an_election_and_end_without_a_majority(tmp_path):

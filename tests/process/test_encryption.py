@@ -12,9 +12,9 @@ from typing import Any
 import aiohttp
 
 from tests.process.agents import Agent, add_plugin, agents, formed, get, leader, until, volume
-from volstore.backup.archive import unpack
 from volstore.cli import main
-from volstore.server.config.keys import create_keys, names, rotate_keys
+from volstore.registry.backup.archive import unpack
+from volstore.registry.server.config.keys import create_keys, names, rotate_keys
 
 SECRET = "correct-horse-battery-staple"
 
@@ -102,7 +102,7 @@ async def test_clear_data_is_refused_until_the_operator_encrypts_it_as_the_guide
 
 
 def shown(node: Agent) -> list[str]:
-    from volstore.server.offline import verify_journal
+    from volstore.registry.server.offline import verify_journal
 
     return list(verify_journal(node.folder / node.name)["keys"])
 

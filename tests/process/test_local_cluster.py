@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.csi.world import needs_root
+from tests.hosts.csi.world import needs_root
 from tests.process.agents import free_ports
 
 SCRIPT = Path(__file__).parents[2] / "deploy" / "local" / "cluster.py"

@@ -6,14 +6,14 @@ import aiohttp
 
 from tests.process.agents import agents, formed, leader, until
 from tests.process.helpers import bootstrapped, cli
-from tests.server.notify.receiver import SECRET, program, receiving
+from tests.registry.server.notify.receiver import SECRET, program, receiving
 
 
 async def test_trouble_reaches_the_owner(tmp_path):
     with agents(tmp_path, 3, "--acl-enabled", "--log-level=debug") as servers:
         async with aiohttp.ClientSession() as session, receiving() as receiver:
             for server in servers:
-                server.program = ["-m", "tests.server.notify.hurried"]
+                server.program = ["-m", "tests.registry.server.notify.hurried"]
                 server.flags += ["--audit-file", str(tmp_path / f"{server.name}-audit.log")]
             servers[2].flags += ["--notify-program", str(program(tmp_path, "cat >>mail"))]
             for server in servers:

@@ -27,14 +27,14 @@ from tests.process.agents import (
     volume,
 )
 from tests.process.clusters import calm, cluster, joining, loaded, members, more, quiet, registered
-from volstore.backup.archive import unpack
-from volstore.core.attachments.rows import Loss
-from volstore.core.backups.pause import RESTORED
-from volstore.core.backups.rows import Ancestor, CopysPause
-from volstore.core.failover.rows import FailoverPause
-from volstore.core.store.logtime import ORIGIN, Timer
-from volstore.core.store.snapshot import SnapshotReader
-from volstore.server import offline
+from volstore.registry.backup.archive import unpack
+from volstore.registry.core.attachments.rows import Loss
+from volstore.registry.core.backups.pause import RESTORED
+from volstore.registry.core.backups.rows import Ancestor, CopysPause
+from volstore.registry.core.failover.rows import FailoverPause
+from volstore.registry.core.store.logtime import ORIGIN, Timer
+from volstore.registry.core.store.snapshot import SnapshotReader
+from volstore.registry.server import offline
 
 
 async def test_a_rolling_restart_fails_no_request(tmp_path: Path) -> None:

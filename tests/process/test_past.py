@@ -11,7 +11,7 @@ import pytest
 
 from tests.process.agents import Agent, add_plugin, agents, formed, leader, volume
 from tests.process.helpers import backup, cli
-from volstore.core.state import State
+from volstore.registry.core.state import State
 
 SNAPSHOTS = ("--snapshot-threshold", "40", "--snapshot-trailing-entries", "5")
 

@@ -11,7 +11,7 @@ import aiohttp
 
 from tests.process.agents import PLUGIN, add_plugin, agents, leader, volume
 from tests.process.helpers import bootstrapped
-from volstore.server.config.keys import create_keys
+from volstore.registry.server.config.keys import create_keys
 
 MARK = "planted-"
 STEPS = 300

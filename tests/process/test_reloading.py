@@ -8,7 +8,7 @@ import pytest
 
 from tests.process.agents import agents, leader
 from tests.process.sites import a_site
-from volstore.server import reloading
+from volstore.registry.server import reloading
 from volstore.setup.services import Processes
 
 

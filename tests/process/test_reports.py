@@ -7,9 +7,9 @@ import asyncio
 
 import structlog
 
-from volstore.http.watch.waiters import Deadlines
-from volstore.http.wire.listener import HttpListener
-from volstore.server.process import _report
+from volstore.registry.http.watch.waiters import Deadlines
+from volstore.registry.http.wire.listener import HttpListener
+from volstore.registry.server.process import _report
 
 
 async def test_a_task_that_nobody_waited_for_is_an_error_in_the_log_without_what_it_held() -> None:

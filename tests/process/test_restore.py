@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from tests.csi.world import needs_root, until
+from tests.hosts.csi.world import needs_root, until
 from tests.process.sites import a_site, status_of
 
 

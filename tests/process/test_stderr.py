@@ -21,7 +21,7 @@ from tests.process.agents import START_LIMIT, Agent, agents, get, leader, until
 _FAILS = """
 import pathlib, sys
 from cluster.member.member import LocalMember
-from volstore.server.server import RunningServer
+from volstore.registry.server.server import RunningServer
 trigger, how = pathlib.Path(sys.argv.pop(1)), sys.argv.pop(1)
 tick, stop, start = LocalMember._on_tick, RunningServer.stop, RunningServer.start
 def failing(self):

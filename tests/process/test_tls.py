@@ -21,8 +21,8 @@ from cluster.storage.identity import held
 from tests import chance
 from tests.process.agents import Agent, add_plugin, formed, free_ports, get, leader, until, volume
 from tests.process.certificates import NOW, authority, context, issue, secured
-from volstore.core.store.levels import LEVEL, META
-from volstore.server.config.tls import TlsFiles, load_tls
+from volstore.registry.core.store.levels import LEVEL, META
+from volstore.registry.server.config.tls import TlsFiles, load_tls
 from volstore.tls.certificates import Role
 from volstore.tls.revocation import Revocations, revoke
 

@@ -13,9 +13,9 @@ from tests.process.agents import Agent, formed, get, ready, until, volume
 from tests.process.builds import next_build, this_build
 from tests.process.clusters import calm, joining, loaded, members, more, quiet, registered
 from tests.process.upgrades import OFTEN, cluster, started, turned
-from volstore.backup.archive import unpack
-from volstore.core.store.levels import LEVEL
-from volstore.core.store.snapshot import level_of
+from volstore.registry.backup.archive import unpack
+from volstore.registry.core.store.levels import LEVEL
+from volstore.registry.core.store.snapshot import level_of
 
 pytestmark = pytest.mark.xdist_group("builds")  # each process makes builds of its own
 

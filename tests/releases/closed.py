@@ -13,24 +13,24 @@ from functools import cache
 import msgspec
 
 from tests.releases.trees import HERE
-from volstore.server.config import options
-from volstore.server.leader import duties, quorum, status_sharing, usage_sharing
+from volstore.registry.server.config import options
+from volstore.registry.server.leader import duties, quorum, status_sharing, usage_sharing
 
 FOLDERS = ("cluster/",)
 """The log: its journal, snapshots, transport and handshake."""
 WITH_THEIR_IMPORTS = (
-    "volstore.core.fsm",  # It imports the codec, which imports every declared command.
-    "volstore.backup.archive",
-    "volstore.backup.sealed",
-    "volstore.backup.token_secrets",
+    "volstore.registry.core.fsm",  # It imports the codec, which imports every declared command.
+    "volstore.registry.backup.archive",
+    "volstore.registry.backup.sealed",
+    "volstore.registry.backup.token_secrets",
 )
 """Whatever these modules import can change the state, a snapshot or a registry backup."""
 FILES = (
-    "volstore/http/server/forward.py",
-    "volstore/server/config/keys.py",
-    "volstore/server/leader/cluster_keys.py",
-    "volstore/server/leader/status_sharing.py",
-    "volstore/server/leader/usage_sharing.py",
+    "volstore/registry/http/server/forward.py",
+    "volstore/registry/server/config/keys.py",
+    "volstore/registry/server/leader/cluster_keys.py",
+    "volstore/registry/server/leader/status_sharing.py",
+    "volstore/registry/server/leader/usage_sharing.py",
 )
 """Each of these files has a format of its own. Their imports, which include most of the server, don't shape it."""
 FUNCTIONS = (options.log_options, quorum.this_machine, duties.hear)

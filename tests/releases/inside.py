@@ -206,12 +206,15 @@ def parameters(function):
 
 
 NOT_READ_BY_APPLIERS = (
-    "volstore.core.wording",
+    "volstore.registry.core.wording",
     "volstore.common.refusals",  # in 0.3.0
     "volstore.common.text_files",
     "volstore.protocol.refusals",
 )
-WITH_ALL_FACTS = (("volstore.core.facts.values", "_OF_DISKS"), ("volstore.core.history.changes", "_NOTED"))
+WITH_ALL_FACTS = (
+    ("volstore.registry.core.facts.values", "_OF_DISKS"),
+    ("volstore.registry.core.history.changes", "_NOTED"),
+)
 """These lists follow from FACTS, so they grow with it. Each fact is pinned by itself, with its level."""
 
 
@@ -225,7 +228,7 @@ def lists():
     found = {(f"fact {fact.name}", json.dumps(fact[1:5])) for fact in facts}
     for name, module in list(sys.modules.items()):
         if (
-            name.startswith(("volstore.core.", "volstore.common.", "volstore.protocol."))
+            name.startswith(("volstore.registry.core.", "volstore.common.", "volstore.protocol."))
             and name not in NOT_READ_BY_APPLIERS
         ):
             for constant in re.findall(r"^(_?[A-Z][A-Z0-9_]*)\b.* = ", inspect.getsource(module), re.MULTILINE):
@@ -315,9 +318,9 @@ def replayed(machine, history):
 
 def node_files(directory):
     """Write a node agent's state directory, and print what is in it."""
-    from volstore.node.host.state_dir import StateDirOwner, check, load_identity
-    from volstore.node.reconcile.record import Progress, Record, Target
-    from volstore.node.reconcile.record_store import RecordStore
+    from volstore.hosts.node.host.state_dir import StateDirOwner, check, load_identity
+    from volstore.hosts.node.reconcile.record import Progress, Record, Target
+    from volstore.hosts.node.reconcile.record_store import RecordStore
 
     check(Path(directory), StateDirOwner(machine="m", base_dir="/base"), module_of("MountTable").MountTable([]))
     identity = load_identity(Path(directory))
@@ -360,9 +363,9 @@ def node_files(directory):
 
 def hold_and_batch(directory):
     """Store the hold of a Compose project, and the mark of a backup that hasn't ended. Return both."""
-    from volstore.node.backups import batches
-    from volstore.node.holds.hold_store import Hold, HoldKey, HoldStore
-    from volstore.node.holds.hold_users import Process
+    from volstore.hosts.node.backups import batches
+    from volstore.hosts.node.holds.hold_store import Hold, HoldKey, HoldStore
+    from volstore.hosts.node.holds.hold_users import Process
 
     hold = Hold(
         key=HoldKey("run", "r", "prod", "v"),
@@ -387,7 +390,7 @@ def hold_and_batch(directory):
 
 def left_container(directory, hold):
     """Store that Docker must not bring a container of this hold back, beside Docker's own record. Return its ID."""
-    from volstore.node.holds.left_containers import LeftContainers
+    from volstore.hosts.node.holds.left_containers import LeftContainers
 
     (folder := Path("containers", "d" * 64)).mkdir(parents=True)
     labels = {"project": "shop", "service": "db", "oneoff": "False"}
@@ -405,7 +408,7 @@ def left_container(directory, hold):
 
 def last_boot(directory):
     """Store what a node agent keeps while it runs in the boot "b", which follows a crash. Return its attributes."""
-    from volstore.node.last_boot import LastBoot
+    from volstore.hosts.node.last_boot import LastBoot
 
     LastBoot(directory, "crashed")._note()
     present = LastBoot(directory, "b")
@@ -424,7 +427,7 @@ def other_servers(data_dir):
 def replica_files(directory):
     """Write the files that a host keeps beside a replicated copy, and print what `read_replica_files` finds in them."""
     from volstore.formats.toml import toml
-    from volstore.node.reconcile.paths import VolumeKey
+    from volstore.hosts.node.reconcile.paths import VolumeKey
     from volstore.plugins.replicated.settings import Settings
     from volstore.protocol.replica_notes import Link, Note
     from volstore.protocol.replicas import Copy, Pair
@@ -441,9 +444,11 @@ def replica_files(directory):
     if feature_level() >= 12:
         link = msgspec.structs.replace(link, checksums=True)
         (folder / "c1.metadata").write_bytes(bytes(2**20))  # It stands for the logical volume with DRBD's metadata.
-        importlib.import_module("volstore.node.replicas.marks").write(str(folder / "c1.metadata"), "c1", 2**32 + 7)
+        importlib.import_module("volstore.hosts.node.replicas.marks").write(
+            str(folder / "c1.metadata"), "c1", 2**32 + 7
+        )
     note = Note(minor=7800, copy_id="c1", content="ext4", state="serving", frozen=True, cut_off=True, link=link)
-    importlib.import_module("volstore.node.replicas.notes").Notes(folder / "notes").write("new", note)
+    importlib.import_module("volstore.hosts.node.replicas.notes").Notes(folder / "notes").write("new", note)
     settings = Settings(address="192.0.2.1", group="copies", pool="pool1", file="/var/lib/pool")
     (folder / "replicated.toml").write_bytes(toml("", msgspec.to_builtins(settings)))
     read_replica_files(directory)
@@ -451,7 +456,7 @@ def replica_files(directory):
 
 def read_replica_files(directory):
     """Print the content of those files, and the names under which the plugin looks for a copy in its pool."""
-    from volstore.node.replicas.notes import Notes
+    from volstore.hosts.node.replicas.notes import Notes
     from volstore.plugins.replicated import names, settings
 
     folder = Path(directory)
@@ -467,7 +472,9 @@ def read_replica_files(directory):
     if feature_level() >= 14:
         found["left in order"] = {key.external_id: store.left_in_order(key) for key in store.pairs}
     if (folder / "c1.metadata").exists():
-        found["mark"] = importlib.import_module("volstore.node.replicas.marks").read(str(folder / "c1.metadata"), "c1")
+        found["mark"] = importlib.import_module("volstore.hosts.node.replicas.marks").read(
+            str(folder / "c1.metadata"), "c1"
+        )
     sys.stdout.buffer.write(msgspec.json.encode(found))
 
 

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tests.csi.world import until
+from tests.hosts.csi.world import until
 from tests.releases import trees
 from volstore.linux import syscalls
 from volstore.linux.mounts import mountinfo

@@ -7,7 +7,7 @@ import subprocess
 import sys
 from contextlib import closing, contextmanager, suppress
 
-from tests.csi.world import until
+from tests.hosts.csi.world import until
 from tests.releases import trees
 from tests.releases.live_node import live_node
 

@@ -14,8 +14,8 @@ import pytest
 
 from tests.process.builds import OPEN_LEVEL, RELEASES, VERSION
 from tests.releases import closed, trees
-from volstore.core.commands import DECLARATIONS
-from volstore.core.store.levels import LEVEL
+from volstore.registry.core.commands import DECLARATIONS
+from volstore.registry.core.store.levels import LEVEL
 
 CURE = 'follow "Record a release" in CONTRIBUTING.md'
 GUIDE = 'as "The first change after a release" in CONTRIBUTING.md says'
@@ -32,7 +32,9 @@ def demands(changes, *, same_version, same_level):
     """What a tree with these changes since a release must raise."""
     found = []
     if same_level and (files := closed.needing_a_level(changes)):
-        found.append(f"set LEVEL to {OPEN_LEVEL} in volstore/core/store/levels.py, because of {', '.join(files)}")
+        found.append(
+            f"set LEVEL to {OPEN_LEVEL} in volstore/registry/core/store/levels.py, because of {', '.join(files)}"
+        )
     if same_version and changes:
         found.append("raise the version in pyproject.toml")
     return found
@@ -70,19 +72,19 @@ def edited(name, old="", new="CHANGED = 1\n"):
     [
         ("cluster/storage/journal.py",),
         ("cluster/net/transport.py",),
-        ("volstore/core/codec.py",),
-        ("volstore/core/volumes/merging.py", "has strict_register on", "is strict"),
-        ("volstore/core/legacy/commands.py",),
-        ("volstore/core/store/snapshot.py",),
-        ("volstore/core/__init__.py",),
+        ("volstore/registry/core/codec.py",),
+        ("volstore/registry/core/volumes/merging.py", "has strict_register on", "is strict"),
+        ("volstore/registry/core/legacy/commands.py",),
+        ("volstore/registry/core/store/snapshot.py",),
+        ("volstore/registry/core/__init__.py",),
         ("volstore/protocol/volume_facts.py",),
         ("volstore/common/text.py",),
-        ("volstore/backup/archive.py",),
-        ("volstore/http/server/forward.py",),
-        ("volstore/server/config/options.py", '"version": VERSION', '"release": VERSION'),
-        ("volstore/server/leader/duties.py", "    known: bool\n", "    known: int\n"),
-        ("volstore/http/server/registry.py", "    ttl: int\n", "    ttl: float\n"),
-        ("volstore/api/operator/cluster_admin.py", "class PeerView:\n", "class PeerView:\n    mood: str\n"),
+        ("volstore/registry/backup/archive.py",),
+        ("volstore/registry/http/server/forward.py",),
+        ("volstore/registry/server/config/options.py", '"version": VERSION', '"release": VERSION'),
+        ("volstore/registry/server/leader/duties.py", "    known: bool\n", "    known: int\n"),
+        ("volstore/registry/http/server/registry.py", "    ttl: int\n", "    ttl: float\n"),
+        ("volstore/registry/api/operator/cluster_admin.py", "class PeerView:\n", "class PeerView:\n    mood: str\n"),
     ],
     ids=lambda change: change[0],
 )
@@ -93,17 +95,17 @@ def test_a_change_to_what_servers_store_apply_or_send_needs_a_level(change):
 @pytest.mark.parametrize(
     "change",
     [
-        ("volstore/api/health/checks.py",),
-        ("volstore/api/volumes/endpoints.py",),
-        ("volstore/core/usage/problems.py",),
-        ("volstore/http/server/server.py",),
+        ("volstore/registry/api/health/checks.py",),
+        ("volstore/registry/api/volumes/endpoints.py",),
+        ("volstore/registry/core/usage/problems.py",),
+        ("volstore/registry/http/server/server.py",),
         ("volstore/cli/services.py",),
-        ("volstore/node/daemon.py",),
-        ("volstore/run/turn.py",),
-        ("volstore/server/leader/fencing.py",),
-        ("volstore/server/leader/duties.py", "SWEEP_EVERY = ", "SWEEP_EVERY = 2 * "),
-        ("volstore/server/config/options.py", "ui=config.ui", "ui=True"),
-        ("volstore/core/fsm.py", "The replicated state machine", "The state machine"),
+        ("volstore/hosts/node/daemon.py",),
+        ("volstore/hosts/run/turn.py",),
+        ("volstore/registry/server/leader/fencing.py",),
+        ("volstore/registry/server/leader/duties.py", "SWEEP_EVERY = ", "SWEEP_EVERY = 2 * "),
+        ("volstore/registry/server/config/options.py", "ui=config.ui", "ui=True"),
+        ("volstore/registry/core/fsm.py", "The replicated state machine", "The state machine"),
         ("cluster/log.py", "", "# A comment.\n"),
     ],
     ids=lambda change: change[0],
@@ -114,9 +116,9 @@ def test_any_other_change_needs_only_a_version(change):
 
 
 def test_a_changed_applier_needs_both_and_unchanged_code_needs_nothing():
-    change = edited("volstore/core/volumes/commands.py")
+    change = edited("volstore/registry/core/volumes/commands.py")
     (level,) = demands(change, same_version=False, same_level=True)
-    assert "volstore/core/volumes/commands.py" in level
+    assert "volstore/registry/core/volumes/commands.py" in level
     assert len(demands(change, same_version=True, same_level=True)) == 2
     assert demands(change, same_version=False, same_level=False) == []
     assert demands({}, same_version=True, same_level=True) == []
@@ -124,7 +126,11 @@ def test_a_changed_applier_needs_both_and_unchanged_code_needs_nothing():
 
 def test_a_file_that_comes_or_goes_counts():
     code = b"CHANGED = 1\n"
-    changes = {"cluster/gone.py": (code, None), "cluster/new.py": (None, code), "volstore/ui/new.js": (None, b"{")}
+    changes = {
+        "cluster/gone.py": (code, None),
+        "cluster/new.py": (None, code),
+        "volstore/registry/ui/new.js": (None, b"{"),
+    }
     assert closed.needing_a_level(changes) == ["cluster/gone.py", "cluster/new.py"]
 
 
@@ -174,7 +180,9 @@ def sources(*folders):
 
 
 def test_the_rule_knows_every_message_that_a_server_decodes():
-    server = sources("volstore/server", "volstore/api", "volstore/http", "volstore/backup")
+    server = sources(
+        "volstore/registry/server", "volstore/registry/api", "volstore/registry/http", "volstore/registry/backup"
+    )
     found = {name: count for name, text in server if (count := len(re.findall(r"msgpack\.[dD]ecode", text)))}
     known = {f"{module.__name__.replace('.', '/')}.py": len(each) for module, each in closed.DECODERS.items()}
     assert found == known, "add the new decoder to DECODERS in tests/releases/closed.py"

@@ -6,8 +6,8 @@ import pytest
 
 from tests.process.builds import OPEN_LEVEL
 from tests.releases import trees
-from volstore.core.store import levels
 from volstore.protocol.volume_facts import FACTS
+from volstore.registry.core.store import levels
 
 RECORDS = {path.parent.name: json.loads(path.read_text()) for path in trees.RECORDS.glob("*/lists.json")}
 

@@ -7,7 +7,7 @@ from functools import cache
 
 import pytest
 
-from tests.csi.world import needs_root
+from tests.hosts.csi.world import needs_root
 from tests.process.builds import LAST_RELEASE, release
 from tests.releases import trees
 from tests.releases.site import QUOTA, running

@@ -5,11 +5,11 @@ import subprocess
 import sys
 from contextlib import contextmanager
 
-from tests.backup.storage import bucket
 from tests.process.builds import RELEASES, release
+from tests.registry.backup.storage import bucket
 from tests.releases import trees
-from volstore.backup.archive import unpack
-from volstore.backup.destinations import destination_at
+from volstore.registry.backup.archive import unpack
+from volstore.registry.backup.destinations import destination_at
 
 LAST = RELEASES[-1].commit
 NODES = [f"0000000{number}-1111-2222-3333-000000000001" for number in (1, 2)]

@@ -7,8 +7,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.csi.world import needs_root
-from tests.csi.world import until as wait_until
+from tests.hosts.csi.world import needs_root
+from tests.hosts.csi.world import until as wait_until
 from tests.process import builds
 from tests.process.agents import PLUGIN, digests_agree, get, until, volume
 from tests.process.builds import LAST_RELEASE, PEERS, release, this_build, with_a_new_fact
@@ -17,7 +17,7 @@ from tests.process.upgrades import cluster, started, turned
 from tests.releases import trees
 from tests.releases.live_node import live_node, shape
 from volstore.client import Client, Connection, HttpError
-from volstore.core.store.levels import LEVEL
+from volstore.registry.core.store.levels import LEVEL
 
 NODE = "00000001-1111-2222-3333-000000000001"
 ALLOCATION = "a8198d79-cfdb-6593-a999-1e9adabcba2e"

@@ -8,8 +8,8 @@ import sys
 
 import pytest
 
-from tests.csi.world import needs_root
-from tests.csi.world import until as wait_until
+from tests.hosts.csi.world import needs_root
+from tests.hosts.csi.world import until as wait_until
 from tests.process.agents import START_LIMIT, digests_agree, formed, get, until, volume
 from tests.process.builds import RELEASES, TOO_OLD, release, this_build
 from tests.process.clusters import registered
@@ -17,8 +17,8 @@ from tests.process.sites import a_site
 from tests.process.upgrades import cluster, started, turned
 from tests.releases import trees
 from tests.releases.live_node import live_node
-from volstore.core.store.levels import FLOOR, LEVEL
 from volstore.protocol import versions
+from volstore.registry.core.store.levels import FLOOR, LEVEL
 
 BOTH_WAYS = f"Either upgrade all hosts to {versions.STEPPING_STONE} first, or stop all servers"
 

@@ -7,22 +7,22 @@ import re
 import msgspec
 import pytest
 
-from tests.csi.world import needs_root
-from tests.node.backups.servers import program
+from tests.hosts.csi.world import needs_root
+from tests.hosts.node.backups.servers import program
 from tests.releases import backup_target, trees
 from tests.releases.site import running
 from volstore.cli_common import contexts
 from volstore.common import other_servers
-from volstore.core.codec import decode, encode
-from volstore.core.fsm import Fsm
+from volstore.hosts.node.backups import batches
+from volstore.hosts.node.holds.hold_store import HoldStore
+from volstore.hosts.node.holds.left_containers import LeftContainers
+from volstore.hosts.node.host import state_dir as place
+from volstore.hosts.node.host.state_dir import load_identity
+from volstore.hosts.node.last_boot import LastBoot
+from volstore.hosts.node.reconcile.record_store import RecordStore
 from volstore.linux.mounts.mountinfo import MountTable
-from volstore.node.backups import batches
-from volstore.node.holds.hold_store import HoldStore
-from volstore.node.holds.left_containers import LeftContainers
-from volstore.node.host import state_dir as place
-from volstore.node.host.state_dir import load_identity
-from volstore.node.last_boot import LastBoot
-from volstore.node.reconcile.record_store import RecordStore
+from volstore.registry.core.codec import decode, encode
+from volstore.registry.core.fsm import Fsm
 
 ARCHIVES = sorted(
     str(one.relative_to(trees.RECORDS))

@@ -4,9 +4,9 @@ import importlib
 from types import SimpleNamespace
 
 from tests.releases import trees
-from volstore.core.facts.values import own_facts
-from volstore.core.fsm import Fsm
-from volstore.core.volume_backups import commands
+from volstore.registry.core.facts.values import own_facts
+from volstore.registry.core.fsm import Fsm
+from volstore.registry.core.volume_backups import commands
 
 
 async def test_the_story_applies_every_command_of_backups_and_replicates_a_volume(monkeypatch):

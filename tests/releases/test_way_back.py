@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.csi.world import needs_root, until
+from tests.hosts.csi.world import needs_root, until
 from tests.releases import trees
 from tests.releases.site import running
 

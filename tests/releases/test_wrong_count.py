@@ -10,7 +10,7 @@ from tests.process.builds import release
 from tests.releases import trees
 from tests.waiting import wait_until
 from volstore.client import Connection, SyncClient
-from volstore.core.fsm import Fsm
+from volstore.registry.core.fsm import Fsm
 
 
 def test_a_log_that_stopped_the_servers_opens_with_the_same_state_on_every_member(tmp_path):

@@ -10,7 +10,7 @@ from unittest import mock
 
 import pytest
 
-from tests.csi.world import needs_root, until
+from tests.hosts.csi.world import needs_root, until
 from tests.process.sites import a_site, left_on, node_body, remove, restart, status_of
 from volstore.protocol.join_token import parse_join_token
 from volstore.setup.services import Processes, Service
@@ -218,7 +218,7 @@ def test_a_clone_that_leaves_takes_neither_the_node_nor_the_server_of_its_host_a
             settings.write_text(settings.read_text().replace(str(original), str(clone)))
         with (
             mock.patch("volstore.setup.leaving.read_boot_id", return_value="clone"),
-            mock.patch("volstore.node.registry.read_boot_id", return_value="clone"),
+            mock.patch("volstore.hosts.node.registry.read_boot_id", return_value="clone"),
         ):
             code, said = remove(site, "clone", "--yes")
         assert (code, "Change nothing in the cluster" in said, (clone / "node.toml").exists()) == (0, True, False), said

@@ -9,7 +9,7 @@ from unittest import mock
 
 import pytest
 
-from tests.csi.world import needs_root, until
+from tests.hosts.csi.world import needs_root, until
 from tests.process.sites import a_site, left_on, remove, restart
 from volstore.cli_common import questions
 from volstore.linux import syscalls

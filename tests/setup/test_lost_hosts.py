@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.csi.world import needs_root
+from tests.hosts.csi.world import needs_root
 from tests.invitations import with_tokens
 from tests.process.builds import OLDER_RELEASES
 from tests.process.sites import a_site, node_body

@@ -18,7 +18,7 @@ import pytest
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from tests.csi.world import needs_root, until
+from tests.hosts.csi.world import needs_root, until
 from tests.invitations import with_tokens
 from tests.process.sites import a_site, node_body, status_of
 from volstore.protocol.join_token import parse_join_token

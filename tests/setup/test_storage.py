@@ -5,7 +5,7 @@ import stat
 
 import pytest
 
-from tests.csi.world import needs_root
+from tests.hosts.csi.world import needs_root
 from tests.invitations import with_tokens
 from tests.process.sites import a_site
 

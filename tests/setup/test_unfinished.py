@@ -6,7 +6,7 @@ from unittest import mock
 
 import pytest
 
-from tests.csi.world import needs_root, until
+from tests.hosts.csi.world import needs_root, until
 from tests.process.sites import a_site, remove, restart
 from volstore.client import HttpError, SyncClient
 from volstore.protocol import refusals
@@ -101,7 +101,8 @@ def test_a_removal_that_would_be_refused_changes_nothing():
 
 @needs_root
 def test_not_even_force_removes_a_node_that_has_the_last_copy_of_a_volume():
-    """A real copy needs DRBD, so the refusal is played. tests/core/replicas/test_access.py shows when it comes."""
+    """A real copy needs DRBD, so the refusal is played. tests/registry/core/replicas/test_access.py shows when it
+    comes."""
     with a_site() as site:
         site.done(*site.server("s1"))
         site.done(*site.node("h1", "--join", site.token("node")))

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from volstore.hosts.node.holds.hold_store import RUN, Hold, HoldKey, HoldStore
+from volstore.hosts.node.settings import TABLE
 from volstore.linux.mounts.mount_points import UNIT_DIRECTORIES
-from volstore.node.holds.hold_store import RUN, Hold, HoldKey, HoldStore
-from volstore.node.settings import TABLE
 
 UNIT = Path(__file__).parents[2] / "deploy/systemd/volstore-seal.service"
 

@@ -61,7 +61,13 @@ _FORBIDDEN_CALLS = {
 
 def test_the_servers_unit_allows_the_system_calls_that_the_server_makes() -> None:
     """Otherwise they fail only where the unit runs the server."""
-    packages = ("cluster", "volstore/server", "volstore/api", "volstore/http", "volstore/backup")
+    packages = (
+        "cluster",
+        "volstore/registry/server",
+        "volstore/registry/api",
+        "volstore/registry/http",
+        "volstore/registry/backup",
+    )
     sources = "".join(file.read_text() for package in packages for file in (DEPLOY.parent / package).rglob("*.py"))
     unit = (DEPLOY / "systemd/volstore.service").read_text()
     after = unit.rpartition("SystemCallFilter=~")[2]

@@ -14,18 +14,18 @@ from typing import TYPE_CHECKING
 
 from cluster.api import LogError, NoLeader
 from cluster.log import ReplicatedLog
-from tests.core.machine import grant_token
+from tests.registry.core.machine import grant_token
 from tests.simulation.duties import NODE_GC_THRESHOLD
 from tests.simulation.server import Lost
-from volstore.core.acl.commands import PutAclToken
-from volstore.core.claims.holders import running_on
-from volstore.core.codec import Stamped, decode
-from volstore.core.commands import Command
-from volstore.core.nodes.commands import DeleteNode, ReportNode, SetNodeStatus, SweepNode
-from volstore.core.store import logtime, outcomes
-from volstore.core.store.errors import ApiError
-from volstore.core.store.outcomes import Outcome, decode_outcome
-from volstore.server.leader import timekeeping
+from volstore.registry.core.acl.commands import PutAclToken
+from volstore.registry.core.claims.holders import running_on
+from volstore.registry.core.codec import Stamped, decode
+from volstore.registry.core.commands import Command
+from volstore.registry.core.nodes.commands import DeleteNode, ReportNode, SetNodeStatus, SweepNode
+from volstore.registry.core.store import logtime, outcomes
+from volstore.registry.core.store.errors import ApiError
+from volstore.registry.core.store.outcomes import Outcome, decode_outcome
+from volstore.registry.server.leader import timekeeping
 
 if TYPE_CHECKING:
     from tests.simulation.faults import Fault

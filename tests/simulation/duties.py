@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING, cast
 from cluster.api import Applied, ReadMode
 from cluster.api import NoLeader as LogHasNoLeader
 from cluster.log import ReplicatedLog
-from tests.server.leader.sweep import abandoned
-from volstore.core.codec import Stamped, encode
-from volstore.core.commands import Command
-from volstore.core.state import State
-from volstore.core.store.errors import NoLeader
-from volstore.core.store.outcomes import Outcome, decode_outcome
-from volstore.http.server.registry import ClusterView, Registry
-from volstore.server.cluster_admin import _server_view
-from volstore.server.leader.timekeeping import LogClock, Timekeeper
-from volstore.server.server import WatchedFsm
+from tests.registry.server.leader.sweep import abandoned
+from volstore.registry.core.codec import Stamped, encode
+from volstore.registry.core.commands import Command
+from volstore.registry.core.state import State
+from volstore.registry.core.store.errors import NoLeader
+from volstore.registry.core.store.outcomes import Outcome, decode_outcome
+from volstore.registry.http.server.registry import ClusterView, Registry
+from volstore.registry.server.cluster_admin import _server_view
+from volstore.registry.server.leader.timekeeping import LogClock, Timekeeper
+from volstore.registry.server.server import WatchedFsm
 
 if TYPE_CHECKING:
     from tests.simulation.server import Server

@@ -16,20 +16,20 @@ from typing import TYPE_CHECKING, Any, cast
 
 from cluster import api as cluster
 from cluster.log import ReplicatedLog
-from volstore.api.volumes.views import VolumeRenderer
-from volstore.core.state import State
-from volstore.core.store.errors import NoLeader
-from volstore.http.json.parameters import Parameters
-from volstore.http.json.replies import Reply
-from volstore.http.limits.capacity import WaitersOfCallers
-from volstore.http.limits.scheduler import FairQueue
-from volstore.http.server.call import Call, Service
-from volstore.http.server.declaration import NotFound, Query, Read
-from volstore.http.server.pipeline import Pipeline
-from volstore.http.server.registry import Contact, Registry
-from volstore.http.server.settings import Caches, HttpSettings
-from volstore.http.watch.waiters import Topic
-from volstore.server.server import WatchedFsm
+from volstore.registry.api.volumes.views import VolumeRenderer
+from volstore.registry.core.state import State
+from volstore.registry.core.store.errors import NoLeader
+from volstore.registry.http.json.parameters import Parameters
+from volstore.registry.http.json.replies import Reply
+from volstore.registry.http.limits.capacity import WaitersOfCallers
+from volstore.registry.http.limits.scheduler import FairQueue
+from volstore.registry.http.server.call import Call, Service
+from volstore.registry.http.server.declaration import NotFound, Query, Read
+from volstore.registry.http.server.pipeline import Pipeline
+from volstore.registry.http.server.registry import Contact, Registry
+from volstore.registry.http.server.settings import Caches, HttpSettings
+from volstore.registry.http.watch.waiters import Topic
+from volstore.registry.server.server import WatchedFsm
 
 if TYPE_CHECKING:
     from tests.simulation.server import Server

@@ -11,10 +11,10 @@ import pytest
 
 from cluster.sealing import KEY_BYTES, Keyring
 from volstore.common.quorum import majority
-from volstore.core.store.errors import ApiError
-from volstore.http.server.registry import Registry
-from volstore.server.leader import cluster_keys
-from volstore.server.leader.cluster_keys import KeySharing, opened
+from volstore.registry.core.store.errors import ApiError
+from volstore.registry.http.server.registry import Registry
+from volstore.registry.server.leader import cluster_keys
+from volstore.registry.server.leader.cluster_keys import KeySharing, opened
 
 if TYPE_CHECKING:
     from tests.simulation.server import Server

@@ -11,26 +11,35 @@ import msgpack
 from msgspec.structs import replace
 
 from cluster.api import Captured, StateMachine
-from tests.core.machine import allocation, claim_volume, controller, fingerprint, node, put_node, put_volumes, volume
-from volstore.api.events.buffer import EventBuffer
-from volstore.api.volumes.watch import VolumeWatch
-from volstore.core import commands
-from volstore.core.attachments.commands import FenceNode, ReportAttachments, ReportOutcome
-from volstore.core.attachments.rows import DETACH, Condition, TargetState, VolumeState
-from volstore.core.claims.allocation_commands import PutAllocations, PutAllocationsAnywhere
-from volstore.core.claims.commands import ClaimVolume, DetachVolume, ReleaseClaim
-from volstore.core.claims.holders import claims
-from volstore.core.claims.named import ClaimByName, ReleaseByName
-from volstore.core.codec import Stamped, encode
-from volstore.core.nodes.commands import DeleteNode, ReportNode, SetNodeStatus, UpdateDrain
-from volstore.core.nodes.rows import Drain, reported
-from volstore.core.store.levels import LEVEL
-from volstore.core.store.outcomes import Idempotency, decode_outcome
-from volstore.core.usage.commands import ReportConditions
-from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
-from volstore.core.volumes.rows import Volume
-from volstore.server.leader.timekeeping import LogClock
-from volstore.server.server import WatchedFsm
+from tests.registry.core.machine import (
+    allocation,
+    claim_volume,
+    controller,
+    fingerprint,
+    node,
+    put_node,
+    put_volumes,
+    volume,
+)
+from volstore.registry.api.events.buffer import EventBuffer
+from volstore.registry.api.volumes.watch import VolumeWatch
+from volstore.registry.core import commands
+from volstore.registry.core.attachments.commands import FenceNode, ReportAttachments, ReportOutcome
+from volstore.registry.core.attachments.rows import DETACH, Condition, TargetState, VolumeState
+from volstore.registry.core.claims.allocation_commands import PutAllocations, PutAllocationsAnywhere
+from volstore.registry.core.claims.commands import ClaimVolume, DetachVolume, ReleaseClaim
+from volstore.registry.core.claims.holders import claims
+from volstore.registry.core.claims.named import ClaimByName, ReleaseByName
+from volstore.registry.core.codec import Stamped, encode
+from volstore.registry.core.nodes.commands import DeleteNode, ReportNode, SetNodeStatus, UpdateDrain
+from volstore.registry.core.nodes.rows import Drain, reported
+from volstore.registry.core.store.levels import LEVEL
+from volstore.registry.core.store.outcomes import Idempotency, decode_outcome
+from volstore.registry.core.usage.commands import ReportConditions
+from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
+from volstore.registry.core.volumes.rows import Volume
+from volstore.registry.server.leader.timekeeping import LogClock
+from volstore.registry.server.server import WatchedFsm
 
 EPOCH = 1_700_000_000 * 10**9
 _SHARED = {

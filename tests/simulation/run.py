@@ -20,10 +20,10 @@ from tests.simulation.faults import CLOCKS, CONNECTIONS, KINDS, MOVES, STAGED, F
 from tests.simulation.slow import Laggards
 from tests.simulation.workload import Workload
 from tests.simulation.world import Settings, World
-from volstore.core import cluster_commands, state
-from volstore.core.store import logtime
-from volstore.core.store import outcomes as idempotency
-from volstore.server.leader import timekeeping
+from volstore.registry.core import cluster_commands, state
+from volstore.registry.core.store import logtime
+from volstore.registry.core.store import outcomes as idempotency
+from volstore.registry.server.leader import timekeeping
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,8 +18,8 @@ from tests.simulation.loop import NodeLoop
 from tests.simulation.machine import EPOCH
 from tests.simulation.network import Host
 from tests.simulation.verdicts import verdict_on_end
-from volstore.core.store.errors import ApiError
-from volstore.server.server import WatchedFsm
+from volstore.registry.core.store.errors import ApiError
+from volstore.registry.server.server import WatchedFsm
 
 if TYPE_CHECKING:
     from tests.simulation.world import World

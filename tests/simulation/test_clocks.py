@@ -9,10 +9,10 @@ import pytest
 from tests.parts import nightly
 from tests.simulation.faults import Fault
 from tests.simulation.run import Plan, draw_plan, run
-from volstore.core.acl.rows import AclToken
-from volstore.core.acl.tables import Access
-from volstore.core.state import State
-from volstore.core.store.logtime import Timers
+from volstore.registry.core.acl.rows import AclToken
+from volstore.registry.core.acl.tables import Access
+from volstore.registry.core.state import State
+from volstore.registry.core.store.logtime import Timers
 
 _JUMPS = tuple(Fault(3.0 + 2 * number, "clock", "follower", "leader", 1.0, 0.5) for number in range(5))
 

@@ -10,10 +10,10 @@ import pytest
 from cluster.sealing import Keyring
 from tests.simulation.holes import Hole
 from tests.simulation.run import draw_plan, run
-from volstore.core.acl.commands import PutClusterKeys
-from volstore.core.acl.rows import ClusterKeys
-from volstore.server.leader import cluster_keys
-from volstore.server.leader.cluster_keys import next_change, opened
+from volstore.registry.core.acl.commands import PutClusterKeys
+from volstore.registry.core.acl.rows import ClusterKeys
+from volstore.registry.server.leader import cluster_keys
+from volstore.registry.server.leader.cluster_keys import next_change, opened
 
 PLAN = draw_plan(
     1,

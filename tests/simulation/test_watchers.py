@@ -14,10 +14,10 @@ import pytest
 from cluster.member.reads import Freshness
 from tests.simulation.faults import Fault
 from tests.simulation.run import Plan, Result, draw_plan, run
-from volstore.api.volumes.watch import VolumeWatch
-from volstore.core.events import Event, VolumeChanged
-from volstore.http.server.pipeline import Pipeline
-from volstore.http.watch.waiters import Deadlines
+from volstore.registry.api.volumes.watch import VolumeWatch
+from volstore.registry.core.events import Event, VolumeChanged
+from volstore.registry.http.server.pipeline import Pipeline
+from volstore.registry.http.watch.waiters import Deadlines
 
 Faults = tuple[Fault, ...]
 
@@ -137,7 +137,7 @@ def _takes_an_earlier_barrier_for_its_own(patch: pytest.MonkeyPatch) -> None:
 
 
 def _keeps_lists_that_moved(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr("volstore.api.volumes.lists._moved", lambda *_: False)
+    patch.setattr("volstore.registry.api.volumes.lists._moved", lambda *_: False)
 
 
 def _counts_a_new_leaders_state_as_fresh(patch: pytest.MonkeyPatch) -> None:

@@ -11,15 +11,15 @@ from cluster.api import LogError, NoLeader
 from cluster.log import ReplicatedLog
 from tests.simulation.front import SETTINGS, Asked, Front, Waiting
 from tests.simulation.server import Lost, Server
-from volstore.api.claims import allocations
-from volstore.api.nodes import endpoints as nodes
-from volstore.api.nodes import plugins
-from volstore.api.volumes import endpoints as volumes
-from volstore.core.store.errors import ApiError
-from volstore.http.json.parameters import WAIT_JITTER, Parameters
-from volstore.http.json.replies import Reply
-from volstore.http.server.declaration import Read
-from volstore.http.watch.waiters import BUCKETS_PER_SECOND
+from volstore.registry.api.claims import allocations
+from volstore.registry.api.nodes import endpoints as nodes
+from volstore.registry.api.nodes import plugins
+from volstore.registry.api.volumes import endpoints as volumes
+from volstore.registry.core.store.errors import ApiError
+from volstore.registry.http.json.parameters import WAIT_JITTER, Parameters
+from volstore.registry.http.json.replies import Reply
+from volstore.registry.http.server.declaration import Read
+from volstore.registry.http.watch.waiters import BUCKETS_PER_SECOND
 
 if TYPE_CHECKING:
     from tests.simulation.workload import Workload

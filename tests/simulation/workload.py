@@ -15,9 +15,9 @@ from cluster.log import ReplicatedLog
 from tests.simulation.front import SETTINGS, Asked
 from tests.simulation.server import Lost, Server
 from tests.simulation.watchers import Watchers
-from volstore.api.volumes import endpoints as volumes
-from volstore.core.store.errors import ApiError
 from volstore.drill.checks.linearizability import Operation, TooManyStates, linearizable, register
+from volstore.registry.api.volumes import endpoints as volumes
+from volstore.registry.core.store.errors import ApiError
 
 if TYPE_CHECKING:
     from tests.simulation.world import World

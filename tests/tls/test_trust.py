@@ -11,8 +11,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from volstore.api.login import provider
 from volstore.client import ClientError, Connection, SyncClient, Volume
+from volstore.registry.api.login import provider
 
 PEM = serialization.Encoding.PEM
 

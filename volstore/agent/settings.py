@@ -8,10 +8,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from volstore.backup.destinations import S3, DestinationError, destination_at
 from volstore.common.settings import Given, Setting, Table
 from volstore.common.text import did_you_mean, host_and_port
 from volstore.common.units import parse_duration, parse_size
+from volstore.registry.backup.destinations import S3, DestinationError, destination_at
 
 # Each of these parsers converts the text of a setting, or raises a ValueError that says what would be right.
 

@@ -109,21 +109,21 @@ def agent(
     if check:
         return _check(config, read)
     if config.dev:
-        from volstore.server.offline import OfflineError, prepare_dev_directory
+        from volstore.registry.server.offline import OfflineError, prepare_dev_directory
 
         try:
             prepare_dev_directory(config.data_dir, fresh=config.fresh)
         except OfflineError as error:
             raise BadConfiguration(str(error)) from None
-    from volstore.server.process import run  # This is imported here, because it loads the whole server.
+    from volstore.registry.server.process import run  # This is imported here, because it loads the whole server.
 
     return run(config, lambda: read()[0], with_node=with_node)
 
 
 def _check(config: AgentConfig, read: Callable[[], object]) -> int:
     # These are imported here, because they load the whole server.
-    from volstore.server import logs
-    from volstore.server.config import check
+    from volstore.registry.server import logs
+    from volstore.registry.server.config import check
 
     user = check.become_the_servers_user(config)
     logs.configure("warning", config.log_format)

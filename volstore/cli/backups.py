@@ -14,10 +14,6 @@ from urllib.parse import urlencode
 
 import click
 
-from volstore.backup.archive import BackupMeta, BadBackup, digest_header, unpack
-from volstore.backup.destinations import Bucket, DestinationError, StoredBackup, destination_at, located, new_name
-from volstore.backup.pruning import prune, survey
-from volstore.backup.sealed import MAKE_A_KEY, BackupKeys
 from volstore.cli import conditions
 from volstore.cli_common import arguments
 from volstore.cli_common.output import Failed, Form, bytes_text, complain, echo, failing, fields, print_json, table
@@ -28,9 +24,20 @@ from volstore.client import ClientError, Headers, HttpError, SyncClient, members
 from volstore.common.text import printable
 from volstore.common.units import format_duration
 from volstore.protocol.volume_users import listed
+from volstore.registry.backup.archive import BackupMeta, BadBackup, digest_header, unpack
+from volstore.registry.backup.destinations import (
+    Bucket,
+    DestinationError,
+    StoredBackup,
+    destination_at,
+    located,
+    new_name,
+)
+from volstore.registry.backup.pruning import prune, survey
+from volstore.registry.backup.sealed import MAKE_A_KEY, BackupKeys
 
 if TYPE_CHECKING:
-    from volstore.core.state import State
+    from volstore.registry.core.state import State
 
 
 # `volstore operator snapshot` saves, inspects and restores a backup file.
@@ -479,7 +486,7 @@ def diff(client: SyncClient, before: str, after: str, backup_key_file: Path | No
 
     Each is the file of a backup, an age (2h), a time (14:05), an index, or "now" (without B). Secrets are never shown.
     """
-    from volstore.backup.differences import differences
+    from volstore.registry.backup.differences import differences
 
     found = list(differences(*(read_state(client, which, backup_key_file) for which in (before, after))))
     if as_json:
@@ -492,9 +499,9 @@ def diff(client: SyncClient, before: str, after: str, backup_key_file: Path | No
 
 def read_state(client: SyncClient, which: str, key_file: Path | None) -> State:
     """Read the state from a backup file, or have a server rebuild it for a moment. Raises Failed."""
-    from volstore.backup.archive import BadBackup, unpack
-    from volstore.core.state import State
-    from volstore.server.config.keys import KeysError, backup_keyring
+    from volstore.registry.backup.archive import BadBackup, unpack
+    from volstore.registry.core.state import State
+    from volstore.registry.server.config.keys import KeysError, backup_keyring
 
     file = Path(which)
     try:

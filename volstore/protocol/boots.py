@@ -1,6 +1,6 @@
 """Declares how a node agent names its boot to the servers, so that they can tell a host from its clone.
 
-volstore/node/README.md has the rules, under "One machine for each node".
+volstore/hosts/node/README.md has the rules, under "One machine for each node".
 """
 
 from __future__ import annotations

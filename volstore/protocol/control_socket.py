@@ -1,7 +1,7 @@
 """The client of a node agent's control socket, which commands, `volstore run` and plugins use. It needs no token.
 
 A request is one line of JSON. The answer is several lines of JSON, and the last line has the key `Done` or `Failed`.
-volstore/node/frontends/control.py serves the socket.
+volstore/hosts/node/frontends/control.py serves the socket.
 
 Both forms of `ask` yield the lines of the answer, and end without a `Done` if the node agent hangs up. They raise
 Refused, OSError if no node agent can be reached, and ValueError if the answer isn't JSON.

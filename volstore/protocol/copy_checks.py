@@ -1,6 +1,6 @@
 """What the servers and the node agents tell each other about the storage below a copy of a replicated volume.
 
-These messages exist from feature level 12 on. volstore/core/replicas/README.md explains marks and comparisons.
+These messages exist from feature level 12 on. volstore/registry/core/replicas/README.md explains marks and comparisons.
 """
 
 from __future__ import annotations

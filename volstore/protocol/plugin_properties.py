@@ -31,7 +31,7 @@ class Properties:
     never_shrinks: bool = False
     """An expansion to less than a disk has doesn't harm the disk, so a disk of unknown size may be expanded."""
     reports_storage: bool = False
-    """The plugin answers the call GetStorageReport (volstore/csi/storage_report.py), which isn't part of CSI."""
+    """The plugin answers the call GetStorageReport (volstore/hosts/csi/storage_report.py), which isn't part of CSI."""
     finds_copies: bool = False
     """The plugin stops a copy whose call is cancelled, and knows the parameter `ONLY_FIND`. So a cancelled operation
     ends its call at once, and its clean-up copies nothing."""
@@ -41,7 +41,8 @@ class Properties:
     host_key: str = ""
     """The topology key that binds a volume to a single host, if the plugin has such a key."""
     replicates_on: str = ""
-    """This host's IP address for DRBD, if the plugin's disks have two copies (volstore/core/replicas/README.md)."""
+    """This host's IP address for DRBD, if the plugin's disks have two copies
+    (volstore/registry/core/replicas/README.md)."""
     sector_size: int = 0
     """The bytes in a sector of this host's storage for copies, or 0 while that storage hasn't started."""
     thin_copies: bool = False

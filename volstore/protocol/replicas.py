@@ -1,7 +1,7 @@
 """What the servers and the node agents tell each other about a replicated volume.
 
-volstore/core/replicas/README.md explains the protocol. `Copy` and `Pair` are stored as arrays of their fields, by the
-servers and by the hosts, so the order of the fields must not change.
+volstore/registry/core/replicas/README.md explains the protocol. `Copy` and `Pair` are stored as arrays of their fields,
+by the servers and by the hosts, so the order of the fields must not change.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ BEHIND = "behind"
 A copy that went back in time is behind in any case. If both copies are behind, a person must choose.
 """
 
-# What a host can ask of the log. volstore/core/replicas/requests.py says when each request is accepted.
+# What a host can ask of the log. volstore/registry/core/replicas/requests.py says when each request is accepted.
 
 PROMOTE = "promote"
 """Make me the owner. The copies are connected."""

@@ -1,6 +1,7 @@
 """Names the lock files by which a plugin and its node agent agree on who may change a shared LVM volume group.
 
-Both programs must find the same files, so the names are kept here. volstore/node/group_locks.py explains the tickets.
+Both programs must find the same files, so the names are kept here. volstore/hosts/node/group_locks.py explains the
+tickets.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Each host with replicated storage has one WireGuard interface, and every other such host as a peer. DRBD listens only on
 a link-local address of that interface. No route leads to such an address, so DRBD can neither be reached nor send
-anything outside the tunnel. volstore/node/replicas/README.md has the design.
+anything outside the tunnel. volstore/hosts/node/replicas/README.md has the design.
 """
 
 from __future__ import annotations

@@ -158,7 +158,7 @@ class Sickness(Message, frozen=True, kw_only=True):
 
 
 class Standing(Message, frozen=True, kw_only=True):
-    """What a `volstore run` says about itself (volstore/core/standbys/rows.py)."""
+    """What a `volstore run` says about itself (volstore/registry/core/standbys/rows.py)."""
 
     addresses: tuple[str, ...] = ()
     is_failing: bool = False

@@ -20,12 +20,12 @@ from volstore.client import ClientError, Connection, SyncClient
 from volstore.common import paths
 from volstore.common.settings import ConfigError
 from volstore.common.text_files import Unreadable, parse_toml, read_text
-from volstore.csi.codes import NOT_SENT
 from volstore.formats.toml import toml
+from volstore.hosts.csi.codes import NOT_SENT
+from volstore.hosts.node.host import state_dir
+from volstore.hosts.node.host.state_dir import IdentityError, StateDirOwner, WrongStateDir
+from volstore.hosts.node.settings import NodeSettings, load
 from volstore.linux.mounts import mountinfo
-from volstore.node.host import state_dir
-from volstore.node.host.state_dir import IdentityError, StateDirOwner, WrongStateDir
-from volstore.node.settings import NodeSettings, load
 from volstore.protocol.join_token import JoinToken
 from volstore.setup.joining import check_cluster, check_versions, client_of, context_file, join, keep_context, urls
 from volstore.setup.machine import Machine, secret_in, show_plan, write, write_key, write_once

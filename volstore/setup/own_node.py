@@ -10,7 +10,7 @@ from volstore.cli_common.output import Failed, echo, failing
 from volstore.client import SyncClient, segment
 from volstore.common import paths
 from volstore.common.text import command_line
-from volstore.node.host import state_dir
+from volstore.hosts.node.host import state_dir
 from volstore.protocol.join_token import JoinToken, parse_join_token
 from volstore.setup.machine import Machine
 from volstore.setup.node import NodeSetup, check_root

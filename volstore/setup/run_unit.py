@@ -14,8 +14,8 @@ from volstore.cli_common.output import Failed, complain, echo
 from volstore.common import paths
 from volstore.common.private_files import replace_private, sync_folder
 from volstore.common.programs import SYSTEM_PATH
+from volstore.hosts.run.service import Service
 from volstore.linux.engines.containers import cgroup_of
-from volstore.run.service import Service
 from volstore.setup.services import MARK, NEEDRESTART, RUN_PREFIX, UNITS, is_marked, output_of
 
 _LONGEST_NAME = 230

@@ -29,7 +29,7 @@ from volstore.common import paths
 from volstore.common.private_files import replace_private
 from volstore.common.programs import find_program
 from volstore.linux.process.proc_stat import life_of, parse_life
-from volstore.server import reloading
+from volstore.registry.server import reloading
 from volstore.setup.machine import Machine, show_plan
 
 USER = "volstore"

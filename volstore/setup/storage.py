@@ -15,8 +15,8 @@ from urllib.parse import urlsplit
 from volstore.cli_common.output import Failed, complain, echo
 from volstore.cli_common.setup_options import SetupOptions
 from volstore.client import ClientError, HttpError, SyncClient, segment
-from volstore.node.host import state_dir
-from volstore.node.settings import load
+from volstore.hosts.node.host import state_dir
+from volstore.hosts.node.settings import load
 from volstore.protocol import refusals
 from volstore.protocol.join_token import JoinToken
 from volstore.setup.machine import Machine, Step, address_towards

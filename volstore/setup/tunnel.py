@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from volstore.cli_common.output import complain, echo
-from volstore.node.replicas.tunnel_checks import NO_PEERS_YET, blockage, running_peers
+from volstore.hosts.node.replicas.tunnel_checks import NO_PEERS_YET, blockage, running_peers
 
 _SECONDS = 60.0
 

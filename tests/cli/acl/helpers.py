@@ -11,10 +11,10 @@ import pytest
 import structlog
 
 from tests.cli.conftest import Cli
-from tests.http.registry import InProcessRegistry
-from volstore.api.routes import api_server
-from volstore.http.server.settings import HttpSettings
-from volstore.server.sample import sample_nodes
+from tests.registry.http.registry import InProcessRegistry
+from volstore.registry.api.routes import api_server
+from volstore.registry.http.server.settings import HttpSettings
+from volstore.registry.server.sample import sample_nodes
 
 RULES = 'namespace "default" { policy = "read" }\n'
 

@@ -14,7 +14,7 @@ import pytest
 from tests.cli.acl.helpers import RULES, management, registry, shown
 from tests.cli.conftest import Cli, read, write
 from tests.cli.operator.helpers import files, mode
-from tests.http.registry import InProcessRegistry
+from tests.registry.http.registry import InProcessRegistry
 from tests.saved import SAVED
 from volstore.client import Unreachable
 from volstore.client.over_http_client import OverHttpClient
@@ -74,7 +74,7 @@ async def test_a_new_token_whose_secret_got_lost_is_a_failure_and_writes_no_file
 
 
 async def test_commands_write_when_the_servers_have_no_room_for_keys(management, cli, monkeypatch):
-    monkeypatch.setattr("volstore.core.store.outcomes.CAPACITY", 0)
+    monkeypatch.setattr("volstore.registry.core.store.outcomes.CAPACITY", 0)
     assert (await cli("namespace", "apply", "prod")).code == 0
     assert "prod" in (await cli("namespace", "list")).stdout
 

@@ -61,7 +61,7 @@ async def test_a_program_logs_in_with_the_token_in_a_file(
 async def test_the_browsers_callback_is_passed_to_the_server(
     management: str, cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The provider refuses here; tests/api/login/test_login.py has one that doesn't."""
+    """The provider refuses here; tests/registry/api/login/test_login.py has one that doesn't."""
     (port,) = free_ports(1)
     asked: dict[str, str] = {}
     closed = threading.Event()

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 
 from tests.cli.conftest import Cli
 from tests.cli.own_server import registry
-from tests.core.machine import allocation, claim_volume, node, put_node, put_volumes, volume
-from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
-from volstore.core.claims.allocation_commands import PutAllocations
-from volstore.core.claims.rows import WRITE
-from volstore.core.nodes.commands import ReportNode, SetNodeStatus, UpdateDrain
-from volstore.core.nodes.rows import reported
+from tests.registry.core.machine import allocation, claim_volume, node, put_node, put_volumes, volume
+from tests.registry.http.registry import InProcessRegistry
+from volstore.registry.core.claims.allocation_commands import PutAllocations
+from volstore.registry.core.claims.rows import WRITE
+from volstore.registry.core.nodes.commands import ReportNode, SetNodeStatus, UpdateDrain
+from volstore.registry.core.nodes.rows import reported
 
 __all__ = ["registry"]
 

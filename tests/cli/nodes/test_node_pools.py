@@ -7,11 +7,11 @@ from msgspec.structs import replace
 
 from tests.cli.conftest import Cli, read, write
 from tests.cli.own_server import registry
-from tests.core.machine import node
-from tests.http.registry import InProcessRegistry
-from volstore.core.nodes.commands import ReportNode
-from volstore.core.nodes.rows import reported
+from tests.registry.core.machine import node
+from tests.registry.http.registry import InProcessRegistry
 from volstore.formats.hcl import node_pool_file
+from volstore.registry.core.nodes.commands import ReportNode
+from volstore.registry.core.nodes.rows import reported
 
 __all__ = ["registry"]
 

@@ -12,17 +12,17 @@ import pytest
 
 from tests.cli.conftest import Cli, Registries, write
 from tests.cli.recorded import RecordedServer, steps
-from tests.core.machine import allocation
-from tests.http.registry import InProcessRegistry
 from tests.process.agents import until
+from tests.registry.core.machine import allocation
+from tests.registry.http.registry import InProcessRegistry
 from volstore.cli.nomad.copy import Copy, Nomad
 from volstore.client import Connection, HttpError, SyncClient
-from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
-from volstore.core.claims.commands import ClaimVolume
-from volstore.core.claims.rows import WRITE, Allocation
-from volstore.core.nodes.commands import DeleteNode, SetEligibility, SetNodeStatus
-from volstore.core.volumes.commands import DeregisterVolume
-from volstore.server.sample import node_id
+from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
+from volstore.registry.core.claims.commands import ClaimVolume
+from volstore.registry.core.claims.rows import WRITE, Allocation
+from volstore.registry.core.nodes.commands import DeleteNode, SetEligibility, SetNodeStatus
+from volstore.registry.core.volumes.commands import DeregisterVolume
+from volstore.registry.server.sample import node_id
 
 VOLUME = """
 volume "{id}" {{

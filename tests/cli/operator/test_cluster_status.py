@@ -9,18 +9,18 @@ from types import SimpleNamespace
 import pytest
 
 from tests.cli.conftest import Cli
-from tests.core.lifecycle.driver import Driver
-from tests.core.replicas.cluster import held, sees
-from tests.core.volume_backups.saving_fleet import SavingFleet
-from tests.ui.hosts import GIB, Host, send
-from tests.ui.replicating_hosts import CLASS, ReplicatingHost, create_replicated
+from tests.registry.core.lifecycle.driver import Driver
+from tests.registry.core.replicas.cluster import held, sees
+from tests.registry.core.volume_backups.saving_fleet import SavingFleet
+from tests.registry.ui.hosts import GIB, Host, send
+from tests.registry.ui.replicating_hosts import CLASS, ReplicatingHost, create_replicated
 from volstore.cli.operator.cluster_status import show_cluster
 from volstore.cli.volumes import overview
 from volstore.client import Connection, HttpError, SyncClient
-from volstore.core.nodes.commands import SetNodeStatus
 from volstore.protocol.replicas import TAKE_OVER
 from volstore.protocol.volume_users import CONTAINER, SERVICE, User
-from volstore.server.sample import PLUGIN_ID, node_id, sample_report
+from volstore.registry.core.nodes.commands import SetNodeStatus
+from volstore.registry.server.sample import PLUGIN_ID, node_id, sample_report
 
 
 @pytest.fixture
@@ -33,7 +33,7 @@ async def fleet(registries, monkeypatch):
     made.create("v")
     made.create("w")
     monkeypatch.setattr(type(registry), "state", property(lambda _: made.state))
-    monkeypatch.setattr("volstore.api.volumes.safety.time", SimpleNamespace(time_ns=lambda: made.state.stamp))
+    monkeypatch.setattr("volstore.registry.api.volumes.safety.time", SimpleNamespace(time_ns=lambda: made.state.stamp))
     return made
 
 
@@ -167,7 +167,7 @@ async def test_after_a_failover_the_first_line_says_where_the_services_run(url, 
     assert piped.stderr.startswith("Services pg, shop now run on host b, after a failover.\n")
     assert (piped.code, len(piped.stdout.splitlines())) == (0, 5)
     assert (await cli("operator", "health")).stderr.count("`volstore node replace -- a`") == 1
-    monkeypatch.setattr("volstore.api.volumes.safety.INCIDENT_DAYS", 0)
+    monkeypatch.setattr("volstore.registry.api.volumes.safety.INCIDENT_DAYS", 0)
     assert "after a failover" not in (await cli("status")).stderr
 
 
@@ -222,7 +222,7 @@ async def test_the_figures_of_the_console_and_a_dead_host_are_shown(fleet, cli, 
     fleet.fsm = held().fsm
     for node in "ab":
         sees(fleet, node, disk="UpToDate", connected=True)
-    monkeypatch.setattr("volstore.api.history.INCIDENT_DAYS", 100_000)  # The test's dates lie in the past.
+    monkeypatch.setattr("volstore.registry.api.history.INCIDENT_DAYS", 100_000)  # The test's dates lie in the past.
     assert "Copies = 1 of 1 replicated volume with two current copies" in await shown(cli)
     fleet.done(SetNodeStatus("a", "down"))
     lines = await shown(cli)

@@ -11,10 +11,10 @@ from pathlib import Path
 import click
 import pytest
 
-from volstore.api.health import checks
 from volstore.cli import volstore
 from volstore.cli_common.names import SECOND_NAMES
-from volstore.core.problem import KINDS, Problem
+from volstore.registry.api.health import checks
+from volstore.registry.core.problem import KINDS, Problem
 
 SOURCE = Path(checks.__file__).parents[2]
 WORDING = [

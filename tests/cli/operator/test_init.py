@@ -9,7 +9,7 @@ import pytest
 from tests.cli.conftest import Cli, read, write
 from tests.cli.operator.helpers import files, mode
 from volstore.agent.config import AgentConfig, load
-from volstore.http.auth.caller import hash_secret
+from volstore.registry.http.auth.caller import hash_secret
 from volstore.tls.certificates import issued_by, names_of, read_certificates
 
 

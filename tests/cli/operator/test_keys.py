@@ -12,7 +12,7 @@ import pytest
 from cluster.sealing import key_id_of, key_name
 from tests.cli.conftest import Result
 from volstore.cli import main
-from volstore.server.config.keys import KeysError, data_keys, read_keys
+from volstore.registry.server.config.keys import KeysError, data_keys, read_keys
 
 Cli = Callable[..., Result]
 

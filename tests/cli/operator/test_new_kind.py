@@ -10,14 +10,14 @@ from unittest.mock import patch
 
 import pytest
 
-from tests.core.attachments.helpers import fleet
 from tests.docs.generate import pages
 from tests.problems import seen
-from volstore.api.health import checks, metrics
+from tests.registry.core.attachments.helpers import fleet
 from volstore.cli.volumes import overview
-from volstore.core import problem
-from volstore.core.state import State
-from volstore.core.volumes import census
+from volstore.registry.api.health import checks, metrics
+from volstore.registry.core import problem
+from volstore.registry.core.state import State
+from volstore.registry.core.volumes import census
 
 GUIDE = Path(__file__).parents[3] / "docs/contributing/recipes.md"
 

@@ -22,24 +22,24 @@ import pytest
 import structlog
 
 from cluster.sealing import Keyring
-from tests.backup.storage import bucket
 from tests.cli.conftest import Cli, read, write
 from tests.cli.recorded import RecordedServer
-from tests.core.machine import volume
-from tests.http.cluster_admin import NODE, OneNode
-from tests.http.registry import InProcessRegistry
-from volstore.api.operator.cluster_admin import BackupSchedule, Past
-from volstore.api.operator.endpoints import operator_routes
-from volstore.api.routes import api_server
-from volstore.backup.archive import BackupMeta, pack
-from volstore.backup.sealed import BackupKeys
+from tests.registry.backup.storage import bucket
+from tests.registry.core.machine import volume
+from tests.registry.http.cluster_admin import NODE, OneNode
+from tests.registry.http.registry import InProcessRegistry
 from volstore.cli import backups
 from volstore.cli.operator.health import _care, risk_of_restarting
 from volstore.cli.volumes import overview
 from volstore.client import SyncClient
-from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
-from volstore.http.server.settings import HttpSettings
-from volstore.server.sample import sample_nodes
+from volstore.registry.api.operator.cluster_admin import BackupSchedule, Past
+from volstore.registry.api.operator.endpoints import operator_routes
+from volstore.registry.api.routes import api_server
+from volstore.registry.backup.archive import BackupMeta, pack
+from volstore.registry.backup.sealed import BackupKeys
+from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
+from volstore.registry.http.server.settings import HttpSettings
+from volstore.registry.server.sample import sample_nodes
 
 CONFIGURATION = "/v1/operator/raft/configuration"
 
@@ -314,8 +314,10 @@ async def test_only_a_members_directory_is_recovered_and_only_after_a_yes(cli: C
     result = await cli("operator", "recover", "nowhere")
     assert (result.code, result.stderr) == (1, "nowhere is not a directory\n")
     recovered = []
-    monkeypatch.setattr("volstore.server.offline.plan_recovery", lambda *arguments: "the plan")
-    monkeypatch.setattr("volstore.server.offline.recover", lambda *arguments: recovered.append(arguments) or "done")
+    monkeypatch.setattr("volstore.registry.server.offline.plan_recovery", lambda *arguments: "the plan")
+    monkeypatch.setattr(
+        "volstore.registry.server.offline.recover", lambda *arguments: recovered.append(arguments) or "done"
+    )
     piped = await cli("operator", "recover", "data", stdin=b"y\n")
     assert (piped.code, piped.stderr.endswith("give --yes\n"), recovered) == (1, True, [])
     assert ((await cli("operator", "recover", "--yes", "data")).code, len(recovered)) == (0, 1)

@@ -5,11 +5,11 @@ from hashlib import sha256
 
 import pytest
 
-from tests.http.cluster_admin import OneNode
-from tests.http.conftest import SETTINGS, quiet_log, serve
-from volstore.api.operator.endpoints import operator_routes
-from volstore.core.acl.commands import BootstrapAcl
-from volstore.core.cluster_commands import AdvanceTime
+from tests.registry.http.cluster_admin import OneNode
+from tests.registry.http.conftest import SETTINGS, quiet_log, serve
+from volstore.registry.api.operator.endpoints import operator_routes
+from volstore.registry.core.acl.commands import BootstrapAcl
+from volstore.registry.core.cluster_commands import AdvanceTime
 
 __all__ = ["quiet_log"]
 

@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from tests.api.lifecycle.agent import Agent
-from tests.http.cluster_admin import OneNode
-from tests.http.conftest import SETTINGS
-from tests.http.conftest import serve as serve_api
-from tests.http.guarded import MANAGEMENT
-from volstore.api.operator.endpoints import operator_routes
+from tests.registry.api.lifecycle.agent import Agent
+from tests.registry.http.cluster_admin import OneNode
+from tests.registry.http.conftest import SETTINGS
+from tests.registry.http.conftest import serve as serve_api
+from tests.registry.http.guarded import MANAGEMENT
 from volstore.cli.volumes import overview
+from volstore.registry.api.operator.endpoints import operator_routes
 
 
 @pytest.fixture

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.http.conftest import quiet_log
+from tests.registry.http.conftest import quiet_log
 from volstore.cli.volumes.backup_secrets import read_password, read_secrets
 from volstore.cli_common.output import Failed
 

@@ -3,9 +3,9 @@
 import re
 import shlex
 
-from tests.core.volume_backups.saving_fleet import SavingFleet
-from volstore.core.failover.commands import SetFailover
-from volstore.core.volume_backups.commands import BackUpVolume
+from tests.registry.core.volume_backups.saving_fleet import SavingFleet
+from volstore.registry.core.failover.commands import SetFailover
+from volstore.registry.core.volume_backups.commands import BackUpVolume
 
 
 async def test_a_refused_backup_names_the_missing_fence_devices_and_a_cure_that_works(serve, cli):

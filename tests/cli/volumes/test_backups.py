@@ -7,12 +7,12 @@ import time
 
 import pytest
 
-from tests.core.volume_backups.restic import Folder
-from tests.http.conftest import quiet_log
+from tests.registry.core.volume_backups.restic import Folder
+from tests.registry.http.conftest import quiet_log
 from volstore.client import Backup, SyncClient
-from volstore.core.volume_backups.commands import RunBackups
-from volstore.http.auth.audit import AuditLog
 from volstore.protocol import backup_jobs
+from volstore.registry.core.volume_backups.commands import RunBackups
+from volstore.registry.http.auth.audit import AuditLog
 
 __all__ = ["quiet_log"]
 SECRETS = "# for S3\nexport AWS_ACCESS_KEY_ID=key-id\nAWS_SECRET_ACCESS_KEY='quiet=words'  # new\r\n"

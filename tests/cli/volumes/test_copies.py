@@ -7,21 +7,33 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.core.replicas import troubles
-from tests.core.replicas.cluster import DISK, KEY, ask, create, held, hosts, pair, replicated, sees, shown, work
+from tests.registry.core.replicas import troubles
+from tests.registry.core.replicas.cluster import (
+    DISK,
+    KEY,
+    ask,
+    create,
+    held,
+    hosts,
+    pair,
+    replicated,
+    sees,
+    shown,
+    work,
+)
 from volstore.cli.nodes import drain
 from volstore.cli.operator import health
 from volstore.cli.volumes import copies, overview
 from volstore.client import HttpError, SyncClient
-from volstore.core.attachments.commands import FenceNode
-from volstore.core.lifecycle.commands import DeleteVolume
-from volstore.core.nodes.commands import SetNodeStatus
-from volstore.core.nodes.removal import RemoveLostNode
-from volstore.core.replicas.check_rows import Check
-from volstore.core.replicas.checks import ReportChecks
-from volstore.core.replicas.reports import ReportPool
-from volstore.core.standbys.commands import JoinQueue
 from volstore.protocol.replicas import ALONE, DETACHED, IN_STEP, LET_GO, PARTED, TAKE_OVER
+from volstore.registry.core.attachments.commands import FenceNode
+from volstore.registry.core.lifecycle.commands import DeleteVolume
+from volstore.registry.core.nodes.commands import SetNodeStatus
+from volstore.registry.core.nodes.removal import RemoveLostNode
+from volstore.registry.core.replicas.check_rows import Check
+from volstore.registry.core.replicas.checks import ReportChecks
+from volstore.registry.core.replicas.reports import ReportPool
+from volstore.registry.core.standbys.commands import JoinQueue
 
 
 def lines(result):
@@ -234,7 +246,7 @@ async def test_a_comparison_is_asked_for_and_status_shows_its_result(serve, cli)
 
 @pytest.mark.parametrize("is_down", [True, False], ids=["dead_node_agent", "hanging_unmount"])
 async def test_a_move_that_cannot_finish_advises_to_switch_the_holder_off(serve, cli, monkeypatch, is_down):
-    monkeypatch.setattr("volstore.core.standbys.problems.HAND_OVER_SECONDS", 0)
+    monkeypatch.setattr("volstore.registry.core.standbys.problems.HAND_OVER_SECONDS", 0)
     machine = serve(held(standby=False))
     for node in "ab":
         sees(machine, node, connected=True, disk="UpToDate")

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.http.conftest import quiet_log
+from tests.registry.http.conftest import quiet_log
 from volstore.protocol.volume_facts import FACTS
 
 __all__ = ["quiet_log"]

@@ -3,10 +3,10 @@
 import pytest
 
 from tests.cli.conftest import write
-from volstore.backup.differences import differences
 from volstore.client import Client, Connection, Volume
-from volstore.core.state import State
 from volstore.formats.hcl.volume_file import VolumeFileError, parse
+from volstore.registry.backup.differences import differences
+from volstore.registry.core.state import State
 
 FILE = """
 type        = "csi"

@@ -6,12 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from tests.api.lifecycle.agent import Agent
 from tests.cli.conftest import write
-from tests.http.conftest import SETTINGS, quiet_log, serve
-from tests.http.guarded import MANAGEMENT
 from tests.process.agents import until
-from volstore.api.lifecycle import registering
+from tests.registry.api.lifecycle.agent import Agent
+from tests.registry.http.conftest import SETTINGS, quiet_log, serve
+from tests.registry.http.guarded import MANAGEMENT
 from volstore.cli.volumes import bulk, snapshots
 from volstore.client import (
     Client,
@@ -24,7 +23,8 @@ from volstore.client import (
     Volume,
     VolumeClass,
 )
-from volstore.core.schedules.commands import RunSchedules
+from volstore.registry.api.lifecycle import registering
+from volstore.registry.core.schedules.commands import RunSchedules
 
 __all__ = ["quiet_log"]
 

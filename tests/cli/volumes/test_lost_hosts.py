@@ -1,6 +1,6 @@
 """An owner loses hosts of a replicated service, and types only what `volstore status` prints.
 
-The hosts are played. tests/hosts/test_lost_hosts.py has the steps that need real servers.
+The hosts are played. tests/real_hosts/test_lost_hosts.py has the steps that need real servers.
 """
 
 import asyncio
@@ -10,27 +10,27 @@ import shlex
 import pytest
 from msgspec.structs import replace
 
-from tests.core.attachments.helpers import report
-from tests.core.replicas import troubles
-from tests.core.replicas.cluster import DISK, KEY, ask, host, pair, refusal, sees
-from tests.core.replicas.saving import Saving
 from tests.pasted import agreed
-from volstore.api.operator.causes import causes_of
-from volstore.api.operator.health import SERVER
+from tests.registry.core.attachments.helpers import report
+from tests.registry.core.replicas import troubles
+from tests.registry.core.replicas.cluster import DISK, KEY, ask, host, pair, refusal, sees
+from tests.registry.core.replicas.saving import Saving
 from volstore.cli.nodes import replacement
-from volstore.core.attachments.commands import FenceNode
-from volstore.core.attachments.problems import of_mounts
-from volstore.core.backups.commands import NoteRecovery
-from volstore.core.claims.commands import ClaimVolume
-from volstore.core.claims.rows import WRITE
-from volstore.core.nodes.commands import SetNodeStatus
-from volstore.core.nodes.removal import RemoveLostNode, RemoveNode
-from volstore.core.problem import Problem
-from volstore.core.replicas.commands import AskAboutCopy, RecallPair
-from volstore.core.replicas.reports import ReportPool
-from volstore.core.standbys.commands import JoinQueue
 from volstore.protocol.phrases import STILL_ATTACHING
 from volstore.protocol.replicas import IN_STEP, PARTED, PROMOTE, RESYNC, TAKE_OVER
+from volstore.registry.api.operator.causes import causes_of
+from volstore.registry.api.operator.health import SERVER
+from volstore.registry.core.attachments.commands import FenceNode
+from volstore.registry.core.attachments.problems import of_mounts
+from volstore.registry.core.backups.commands import NoteRecovery
+from volstore.registry.core.claims.commands import ClaimVolume
+from volstore.registry.core.claims.rows import WRITE
+from volstore.registry.core.nodes.commands import SetNodeStatus
+from volstore.registry.core.nodes.removal import RemoveLostNode, RemoveNode
+from volstore.registry.core.problem import Problem
+from volstore.registry.core.replicas.commands import AskAboutCopy, RecallPair
+from volstore.registry.core.replicas.reports import ReportPool
+from volstore.registry.core.standbys.commands import JoinQueue
 
 
 class Owner:
@@ -95,7 +95,7 @@ class Owner:
 
 @pytest.fixture
 def owner(serve, cli, monkeypatch):
-    monkeypatch.setattr("volstore.api.volumes.safety.INCIDENT_DAYS", 10**5)  # The played clock is in the past.
+    monkeypatch.setattr("volstore.registry.api.volumes.safety.INCIDENT_DAYS", 10**5)  # The played clock is in the past.
     monkeypatch.setattr("volstore.client.client.HELD", 0.1)  # The played hosts wake no blocking query.
     return Owner(serve, cli)
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.http.conftest import quiet_log
+from tests.registry.http.conftest import quiet_log
 
 __all__ = ["quiet_log"]
 GO_FOREVER = "2562047h47m16.854775807s"

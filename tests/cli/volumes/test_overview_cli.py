@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from tests.cli.claims_registry import ALLOCATION, registry  # noqa: F401  # a fixture
 from volstore.cli.attachments import mount
 from volstore.cli.volumes import overview
-from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
-from volstore.core.nodes.commands import SetNodeStatus
 from volstore.protocol.volume_users import USED_BY, User
+from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
+from volstore.registry.core.nodes.commands import SetNodeStatus
 
 
 @pytest.fixture

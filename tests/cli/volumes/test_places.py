@@ -8,12 +8,12 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from tests.http.conftest import quiet_log
 from tests.problems import seen
-from volstore.api.health import checks
-from volstore.core.attachments import unreachable
-from volstore.core.usage import problems
-from volstore.core.volumes.rows import Topology
+from tests.registry.http.conftest import quiet_log
+from volstore.registry.api.health import checks
+from volstore.registry.core.attachments import unreachable
+from volstore.registry.core.usage import problems
+from volstore.registry.core.volumes.rows import Topology
 
 __all__ = ["quiet_log"]
 WEEK = 7 * 24 * 3600 * 10**9

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.core.machine import allocation
+from tests.registry.core.machine import allocation
 from volstore.client import HttpError, SyncClient
 from volstore.client.connection import Connection
-from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
-from volstore.core.claims.commands import ClaimVolume
-from volstore.core.claims.rows import WRITE
-from volstore.core.facts.values import facts_of
+from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
+from volstore.registry.core.claims.commands import ClaimVolume
+from volstore.registry.core.claims.rows import WRITE
+from volstore.registry.core.facts.values import facts_of
 
 WRITER = {"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}
 READER = WRITER | {"AccessMode": "single-node-reader-only"}

@@ -7,12 +7,12 @@ import pytest
 
 from tests.cli.conftest import write
 from tests.cli.volumes.helpers import block, meanwhile
-from tests.core.machine import allocation, volume
-from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
-from volstore.core.claims.commands import ClaimVolume
-from volstore.core.claims.rows import WRITE
-from volstore.core.facts.commands import SetFacts
-from volstore.core.kept.rows import DEREGISTERED, KeptVolume
+from tests.registry.core.machine import allocation, volume
+from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
+from volstore.registry.core.claims.commands import ClaimVolume
+from volstore.registry.core.claims.rows import WRITE
+from volstore.registry.core.facts.commands import SetFacts
+from volstore.registry.core.kept.rows import DEREGISTERED, KeptVolume
 
 ALL = {"default/a", "default/b", "prod/c", "prod/d"}
 

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from tests.api.lifecycle.agent import Agent
 from tests.cli.volumes.helpers import block
-from tests.http.conftest import SETTINGS, quiet_log, serve
-from tests.http.guarded import MANAGEMENT
+from tests.registry.api.lifecycle.agent import Agent
+from tests.registry.http.conftest import SETTINGS, quiet_log, serve
+from tests.registry.http.guarded import MANAGEMENT
 
 __all__ = ["quiet_log"]
 SECRETS, FLAGS = 'secrets { key = "hush" }', 'mount_options { mount_flags = ["noatime"] }'

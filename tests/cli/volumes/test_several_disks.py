@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from tests.cli.volumes.helpers import WRITABLE
-from tests.http.conftest import SETTINGS, quiet_log
+from tests.registry.http.conftest import SETTINGS, quiet_log
 
 __all__ = ["quiet_log"]
 

@@ -6,7 +6,7 @@ import json
 import pytest
 
 from tests.cli.volumes.helpers import WRITABLE
-from tests.http.conftest import quiet_log
+from tests.registry.http.conftest import quiet_log
 from volstore.client import HttpError, KeptVolume, SyncClient
 
 __all__ = ["quiet_log"]

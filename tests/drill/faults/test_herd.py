@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.http.conftest import Api
-from tests.http.conftest import api as api
 from tests.process.agents import until
+from tests.registry.http.conftest import Api
+from tests.registry.http.conftest import api as api
 from volstore.drill.faults.herd import Herd
 from volstore.drill.targets.local_server import LocalServer
 from volstore.drill.targets.target import Fault, FaultKind, TargetServer

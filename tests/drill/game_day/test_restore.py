@@ -10,16 +10,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.backup.storage import bucket
 from tests.drill.helpers import left_of
-from volstore.backup.archive import pack, unpack
-from volstore.backup.destinations import destination_at
+from tests.registry.backup.storage import bucket
 from volstore.drill.exchange import Exchange
 from volstore.drill.game_day import report, restore, sandbox
 from volstore.drill.game_day.run import play
 from volstore.drill.targets.local import LocalTarget
 from volstore.drill.targets.target import Backups, run
-from volstore.server.config.keys import create_keys
+from volstore.registry.backup.archive import pack, unpack
+from volstore.registry.backup.destinations import destination_at
+from volstore.registry.server.config.keys import create_keys
 
 pytestmark = pytest.mark.xdist_group("drills")  # every drill removes what dead ones left on the machine
 NAME = "volstore-20270101T000000Z.snap"

@@ -9,8 +9,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from volstore.api.volumes.views import AttachedVolumeView, ClaimedVolumeView
 from volstore.formats.hcl.volume_file import VolumeFileError, parse
+from volstore.registry.api.volumes.views import AttachedVolumeView, ClaimedVolumeView
 
 VOLUME = {
     "ID": "v",

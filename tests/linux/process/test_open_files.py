@@ -12,9 +12,9 @@ from unittest import mock
 
 import pytest
 
-from tests.csi.world import needs_root, until
+from tests.hosts.csi.world import needs_root, until
+from tests.hosts.node.reconcile.helpers import running
 from tests.linux import threaded
-from tests.node.reconcile.helpers import running
 from volstore.linux import syscalls
 from volstore.linux.mounts import namespaces
 from volstore.linux.process import open_files, proc_stat, processes

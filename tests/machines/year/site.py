@@ -7,11 +7,11 @@ import sys
 import time
 from pathlib import Path
 
-from tests.hosts.root import PATH
 from tests.machines import program
 from tests.machines.cluster import until
 from tests.machines.lab import HUB
 from tests.machines.three_hosts import ThreeHosts
+from tests.real_hosts.root import PATH
 
 PATIENCE = 600
 TARGET = f"rest:http://{HUB}:8000/"

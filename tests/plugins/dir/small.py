@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.plugins.dir.plugin import DirPlugin
 from volstore.protocol.plugin_properties import INCONSISTENT
 

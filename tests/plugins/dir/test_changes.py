@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.csi.world import needs_root
+from tests.hosts.csi.world import needs_root
 from tests.plugins.dir import bank
 from tests.plugins.dir.small import KINDS, Folder, file_system, refusal_of, sh
 from volstore.plugins.dir import copying, loop_devices

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.csi.world import needs_root
+from tests.hosts.csi.world import needs_root
 from tests.plugins.dir.helpers import BLOCK, MOUNT, WRITER
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux import syscalls
 from volstore.linux.devices.loop_files import devices_of
 from volstore.linux.mounts import mountinfo

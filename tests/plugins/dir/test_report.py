@@ -11,7 +11,7 @@ import pytest
 from tests.plugins.dir.small import MIB, MOUNT, Folder, file_system, free, refusal_of, sh
 from tests.waiting import eventually
 from volstore.common.units import MAX_INT64
-from volstore.csi.storage_report import from_wire
+from volstore.hosts.csi.storage_report import from_wire
 from volstore.linux.filesystem import trees
 from volstore.plugins.dir import binds, files, plugin, report, shared_folder, usage
 from volstore.plugins.dir.shared_folder import SharedFolder, give_id

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.csi.world import needs_root
+from tests.hosts.csi.world import needs_root
 from tests.plugins.dir.helpers import BLOCK, MOUNT
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.plugins.dir import copying, files, identity, local_folder, nfs, plugin, shared_folder
 from volstore.plugins.dir.plugin import FOLDER_KEY, DirPlugin
 from volstore.plugins.dir.shared_folder import SharedFolder, give_id

@@ -7,9 +7,9 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.csi.fleet import fleet_of
-from tests.csi.small_storage import DirHost, done, volstore
-from tests.csi.world import PLUGIN, needs_root, until
+from tests.hosts.csi.fleet import fleet_of
+from tests.hosts.csi.small_storage import DirHost, done, volstore
+from tests.hosts.csi.world import PLUGIN, needs_root, until
 from tests.plugins.dir.small import MIB, file_system, free
 from volstore.linux.process.proc_stat import life_of
 

@@ -6,7 +6,7 @@ import asyncio
 import json
 
 from tests.plugins.lvm.model import is_locked
-from volstore.csi import storage_report
+from volstore.hosts.csi import storage_report
 from volstore.plugins.lvm import storage
 from volstore.plugins.lvm.plugin import answers
 from volstore.protocol.tickets import ticket_directory

@@ -5,7 +5,7 @@ import itertools
 import pytest
 
 from tests.plugins.lvm.host import Host
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.plugins.lvm import devices, file_systems
 from volstore.plugins.lvm.group import POOL
 

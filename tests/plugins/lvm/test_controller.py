@@ -9,8 +9,8 @@ import pytest
 
 from tests.plugins.lvm.host import MIB, Host, mounted
 from tests.plugins.lvm.model import EXTENT, Volume
-from volstore.csi import storage_report
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi import storage_report
+from volstore.hosts.csi.serving import Refusal
 from volstore.plugins.lvm import group, storage
 from volstore.protocol.tickets import ticket_directory
 

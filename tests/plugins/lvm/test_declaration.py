@@ -3,7 +3,7 @@
 import pytest
 
 from tests.plugins.lvm.model import EXTENT, Volume
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.plugins.lvm import declaration, group
 
 

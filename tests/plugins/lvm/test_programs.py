@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux.filesystem.lock_files import locked, remove_if_free
 from volstore.plugins.lvm import programs
 

@@ -9,7 +9,7 @@ import pytest
 
 from tests.plugins.lvm.host import Host, mounted
 from tests.plugins.lvm.model import Volume
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux.filesystem.lock_files import locked
 from volstore.plugins.lvm import damage, devices, repair, storage
 from volstore.plugins.lvm.group import POOL

@@ -8,7 +8,7 @@ import msgspec
 
 from tests.plugins.lvm import conftest as lvm
 from tests.plugins.lvm.model import Model
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.plugins.lvm.group import POOL
 from volstore.plugins.replicated import host, mappings, plugin, pool, settings, setup
 from volstore.plugins.replicated.names import volume_id_for

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.plugins.lvm.host import MIB, mounted
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 
 REQUEST = {"name": "db", "capacity_range": {"required_bytes": 9 * MIB}, "volume_capabilities": [mounted()]}
 

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.plugins.replicated.model import FAILED, FULL, MIB, VOLUME, WORKING
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.plugins.lvm import devices
 from volstore.plugins.lvm.group import POOL
 from volstore.plugins.replicated import POOL_KEY, copies, mappings, pool

@@ -13,7 +13,7 @@ import pytest
 
 from tests.plugins.lvm.host import mounted
 from tests.plugins.replicated.model import MIB, VOLUME
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.plugins.lvm import devices, file_systems
 from volstore.plugins.replicated import node
 from volstore.protocol.replica_notes import BLANK, CLOSED, SERVING

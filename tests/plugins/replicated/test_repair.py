@@ -6,7 +6,7 @@ import itertools
 import pytest
 
 from tests.plugins.replicated.model import VOLUME
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux.filesystem.lock_files import locked
 from volstore.plugins.lvm import devices, repair
 from volstore.plugins.lvm.group import POOL

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.plugins.replicated.model import MIB, VOLUME
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.plugins.lvm import devices, programs
 from volstore.plugins.lvm.locks import Locks
 from volstore.plugins.replicated import trimming

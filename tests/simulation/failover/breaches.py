@@ -5,19 +5,19 @@ from __future__ import annotations
 import contextlib
 from unittest import mock
 
-from volstore.core.attachments import fences
-from volstore.core.failover import brakes, demand, devices, fencing, rules
-from volstore.core.failover.rows import Fence
-from volstore.core.failover.tables import Failover
-from volstore.core.standbys import one_writer, queue
-from volstore.core.standbys.rows import Standing
-from volstore.node import goodbye
-from volstore.node.plugins.fence_programs import OFF
-from volstore.node.power import PowerCut
-from volstore.server.leader import fencing as planning
-from volstore.server.leader import heartbeats
-from volstore.server.leader.heartbeats import Heartbeats
-from volstore.server.leader.witness import STILL_HEARD, WrongDevices
+from volstore.hosts.node import goodbye
+from volstore.hosts.node.plugins.fence_programs import OFF
+from volstore.hosts.node.power import PowerCut
+from volstore.registry.core.attachments import fences
+from volstore.registry.core.failover import brakes, demand, devices, fencing, rules
+from volstore.registry.core.failover.rows import Fence
+from volstore.registry.core.failover.tables import Failover
+from volstore.registry.core.standbys import one_writer, queue
+from volstore.registry.core.standbys.rows import Standing
+from volstore.registry.server.leader import fencing as planning
+from volstore.registry.server.leader import heartbeats
+from volstore.registry.server.leader.heartbeats import Heartbeats
+from volstore.registry.server.leader.witness import STILL_HEARD, WrongDevices
 
 
 def _returning(owner, name, value):

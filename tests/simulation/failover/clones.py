@@ -11,16 +11,16 @@ import contextlib
 from tests.simulation.failover.hosts import Agent, Host
 from tests.simulation.failover.rules import Rules
 from tests.simulation.failover.world import FAULTY, World
-from volstore.api.nodes.boots import verdict_on
-from volstore.core.attachments.commands import ReportAttachments
-from volstore.core.failover.commands import SetFailover
-from volstore.core.nodes.boots import IntroduceBoot
-from volstore.core.store.errors import ApiError
-from volstore.http.auth import boots as gate
-from volstore.node.admission import Admission
-from volstore.node.work import RegistryUnavailable
+from volstore.hosts.node.admission import Admission
+from volstore.hosts.node.work import RegistryUnavailable
 from volstore.protocol.boots import BOOT_HEADER, header_of
 from volstore.protocol.volume_users import HOLD_SUFFIX
+from volstore.registry.api.nodes.boots import verdict_on
+from volstore.registry.core.attachments.commands import ReportAttachments
+from volstore.registry.core.failover.commands import SetFailover
+from volstore.registry.core.nodes.boots import IntroduceBoot
+from volstore.registry.core.store.errors import ApiError
+from volstore.registry.http.auth import boots as gate
 
 EPISODE = 150.0
 """A clone runs for about so many seconds. All other faults are over long before it is switched off."""

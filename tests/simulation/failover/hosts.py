@@ -9,35 +9,35 @@ from types import SimpleNamespace
 
 import msgspec
 
-from tests.core.attachments.helpers import managed
-from tests.core.machine import allocation
+from tests.registry.core.attachments.helpers import managed
+from tests.registry.core.machine import allocation
 from tests.simulation.failover.servers import SETTINGS, Server
 from tests.simulation.loop import NodeLoop
-from volstore.api.attachments.endpoints import ReadWork
-from volstore.core.attachments.commands import ReportAttachments, ReportOutcome
-from volstore.core.attachments.rows import TargetState, VolumeState
-from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
-from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
-from volstore.core.claims.reasons import reason_of_conflict
-from volstore.core.claims.rows import WRITE
-from volstore.core.failover.commands import ReportCheck, ReportFence
-from volstore.core.failover.host_commands import ReportAgent
-from volstore.core.refused.commands import ReportRefusedUses
-from volstore.core.refused.rows import RefusedUse
-from volstore.core.standbys.commands import JoinQueue
-from volstore.core.store.errors import NoLeader
-from volstore.node import goodbye
-from volstore.node.fencing import FenceWork
-from volstore.node.plugins.fence_programs import FAILED, OFF, ON, STATUS, FenceResult
-from volstore.node.registration import HeartbeatSender
-from volstore.node.registry import Refused
-from volstore.node.work import RegistryUnavailable
+from volstore.hosts.node import goodbye
+from volstore.hosts.node.fencing import FenceWork
+from volstore.hosts.node.plugins.fence_programs import FAILED, OFF, ON, STATUS, FenceResult
+from volstore.hosts.node.registration import HeartbeatSender
+from volstore.hosts.node.registry import Refused
+from volstore.hosts.node.work import RegistryUnavailable
 from volstore.protocol.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
 from volstore.protocol.refusals import FAILING_OVER
 from volstore.protocol.volume_users import HOLD_SUFFIX
 from volstore.protocol.work import Work
-from volstore.server.leader.duties import hear
-from volstore.server.leader.quorum import ANSWERS_WITHIN
+from volstore.registry.api.attachments.endpoints import ReadWork
+from volstore.registry.core.attachments.commands import ReportAttachments, ReportOutcome
+from volstore.registry.core.attachments.rows import TargetState, VolumeState
+from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
+from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
+from volstore.registry.core.claims.reasons import reason_of_conflict
+from volstore.registry.core.claims.rows import WRITE
+from volstore.registry.core.failover.commands import ReportCheck, ReportFence
+from volstore.registry.core.failover.host_commands import ReportAgent
+from volstore.registry.core.refused.commands import ReportRefusedUses
+from volstore.registry.core.refused.rows import RefusedUse
+from volstore.registry.core.standbys.commands import JoinQueue
+from volstore.registry.core.store.errors import NoLeader
+from volstore.registry.server.leader.duties import hear
+from volstore.registry.server.leader.quorum import ANSWERS_WITHIN
 
 WORKS, FAILS, HANGS, LATE, IDLE = "works", "fails", "hangs", "answers late", "does nothing"
 """A fence device's moods. IDLE: `off` succeeds without an effect."""

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from tests.simulation.failover.rules import Rules
 from tests.simulation.failover.world import FAULTS, FAULTY, SETTLING, World
-from volstore.core.claims.commands import ClaimVolume
-from volstore.core.standbys.inventories import ReportInventory
-from volstore.core.standbys.owner import SetServiceState
-from volstore.core.standbys.rows import Inventory
 from volstore.protocol.service_states import ALL, MAINTENANCE, RUNNING, STOPPED
+from volstore.registry.core.claims.commands import ClaimVolume
+from volstore.registry.core.standbys.inventories import ReportInventory
+from volstore.registry.core.standbys.owner import SetServiceState
+from volstore.registry.core.standbys.rows import Inventory
 
 WITHOUT_RESTORES = tuple(fault for fault in FAULTS if fault != "restore")
 """That fault also restores as release 0.3.0 did, which no cluster with these states does."""

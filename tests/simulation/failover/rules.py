@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from volstore.core.attachments.commands import FenceNode, ReportAttachments
-from volstore.core.backups.commands import RestoreBackup
-from volstore.core.failover.commands import BeginFence, PauseFailover, ReportFence, ReviewFence
-from volstore.core.failover.host_commands import RequestPowerOff
-from volstore.core.nodes.commands import ReportNode, SetNodeStatus
+from volstore.registry.core.attachments.commands import FenceNode, ReportAttachments
+from volstore.registry.core.backups.commands import RestoreBackup
+from volstore.registry.core.failover.commands import BeginFence, PauseFailover, ReportFence, ReviewFence
+from volstore.registry.core.failover.host_commands import RequestPowerOff
+from volstore.registry.core.nodes.commands import ReportNode, SetNodeStatus
 
 RECOVERS_IN = 9.0
 """Seconds after the end of its own fault within which a host must be heard, also past two silent members."""

@@ -6,10 +6,10 @@ import asyncio
 from types import SimpleNamespace
 
 from tests.simulation.loop import NodeLoop
-from volstore.core.store.errors import NoLeader
-from volstore.server.leader.duties import Leading
-from volstore.server.leader.heartbeats import Heartbeats, HeartbeatSettings
-from volstore.server.leader.timekeeping import LogClock, Timekeeper
+from volstore.registry.core.store.errors import NoLeader
+from volstore.registry.server.leader.duties import Leading
+from volstore.registry.server.leader.heartbeats import Heartbeats, HeartbeatSettings
+from volstore.registry.server.leader.timekeeping import LogClock, Timekeeper
 
 SETTINGS = HeartbeatSettings()
 

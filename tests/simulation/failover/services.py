@@ -12,10 +12,10 @@ from types import SimpleNamespace
 from tests.simulation.failover.hosts import WORKS
 from tests.simulation.failover.rules import Rules
 from tests.simulation.failover.world import FAULTY, PLAIN, SETTLING, World
-from volstore.api.standbys import service_work
-from volstore.core.standbys.services import ReportService
-from volstore.node.frontends.service_reports import Witness
+from volstore.hosts.node.frontends.service_reports import Witness
 from volstore.protocol.service_events import AILING, ENDED, FAILED, KEPT, RECOVERED, STUCK, WELL
+from volstore.registry.api.standbys import service_work
+from volstore.registry.core.standbys.services import ReportService
 
 DOUBTS, STOPS, IS_STUCK = 10, 20, 27
 """Seconds after its storage has died at which a holder does so."""

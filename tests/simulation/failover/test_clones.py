@@ -8,9 +8,9 @@ import pytest
 from tests.parts import nightly
 from tests.simulation.failover.clones import ClonesWorld, NamingAgent, NamingWorld
 from tests.simulation.failover.rules import Broken
-from volstore.core.nodes import boots
-from volstore.core.nodes.boot_rows import NodeBoots
-from volstore.http.auth import boots as gate
+from volstore.registry.core.nodes import boots
+from volstore.registry.core.nodes.boot_rows import NodeBoots
+from volstore.registry.http.auth import boots as gate
 
 
 @pytest.mark.parametrize("seed", [0, 1, *nightly(range(2, 12))])

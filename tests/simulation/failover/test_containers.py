@@ -6,9 +6,9 @@ from unittest import mock
 
 import pytest
 
-from tests.core.machine import volume
+from tests.registry.core.machine import volume
 from tests.simulation.failover.world import PLAIN, World
-from volstore.core.failover import demand
+from volstore.registry.core.failover import demand
 
 
 @pytest.mark.parametrize("seed", [0, 3])

@@ -7,7 +7,7 @@ import pytest
 from tests.parts import nightly
 from tests.simulation.failover.owners import OwnersWorld
 from tests.simulation.failover.rules import Broken
-from volstore.core.standbys import owner, states
+from volstore.registry.core.standbys import owner, states
 
 
 @pytest.mark.parametrize("seed", [0, *nightly([1, 2])])

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from tests.core.machine import node, put_node
 from tests.parts import nightly
+from tests.registry.core.machine import node, put_node
 from tests.simulation.failover.breaches import BREACHES, made
 from tests.simulation.failover.hosts import FAILS, HANGS, IDLE, LATE, WORKS
 from tests.simulation.failover.rules import Broken
 from tests.simulation.failover.world import FALLBACK, GUEST, PLAIN, RARE_FAULTS, RESTARTS, TWO_SUPPLIES, World
-from volstore.core.failover.commands import DeleteFenceDevice, PauseFailover
-from volstore.core.failover.host_commands import ReportAgent, RequestPowerOff
-from volstore.core.failover.problems import of_failover
-from volstore.server.leader.heartbeats import HeartbeatSettings
+from volstore.registry.core.failover.commands import DeleteFenceDevice, PauseFailover
+from volstore.registry.core.failover.host_commands import ReportAgent, RequestPowerOff
+from volstore.registry.core.failover.problems import of_failover
+from volstore.registry.server.leader.heartbeats import HeartbeatSettings
 
 FOUND_BY = {
     "a suspended guest is off": 2,

@@ -9,8 +9,8 @@ import pytest
 from tests.parts import nightly
 from tests.simulation.failover.rules import Broken
 from tests.simulation.failover.services import SickWorld
-from volstore.core.standbys import services, sickness
-from volstore.node.frontends import service_reports
+from volstore.hosts.node.frontends import service_reports
+from volstore.registry.core.standbys import services, sickness
 
 BREACHES = {
     "no standby needs to reach the storage": (sickness, "witness", lambda state, service: True),

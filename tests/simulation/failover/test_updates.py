@@ -11,18 +11,18 @@ from unittest import mock
 
 import pytest
 
-from tests.core.attachments.helpers import report
-from tests.core.machine import volume
-from tests.core.standbys import KEY, health, join, leave, takes, tell, with_inventories
-from volstore.core.attachments.commands import FenceNode
-from volstore.core.nodes.commands import SetNodeStatus, UpdateDrain
-from volstore.core.nodes.rows import Drain
-from volstore.core.standbys import queue
-from volstore.core.standbys.commands import JoinQueueAsJob, LeaveQueue, MoveVolume
-from volstore.core.standbys.inventories import ReportRemarks
-from volstore.core.standbys.owner import AcceptServiceData
-from volstore.core.standbys.rows import Findings, Inventory, Remarks, declared_service
+from tests.registry.core.attachments.helpers import report
+from tests.registry.core.machine import volume
+from tests.registry.core.standbys import KEY, health, join, leave, takes, tell, with_inventories
 from volstore.protocol import service_events as events
+from volstore.registry.core.attachments.commands import FenceNode
+from volstore.registry.core.nodes.commands import SetNodeStatus, UpdateDrain
+from volstore.registry.core.nodes.rows import Drain
+from volstore.registry.core.standbys import queue
+from volstore.registry.core.standbys.commands import JoinQueueAsJob, LeaveQueue, MoveVolume
+from volstore.registry.core.standbys.inventories import ReportRemarks
+from volstore.registry.core.standbys.owner import AcceptServiceData
+from volstore.registry.core.standbys.rows import Findings, Inventory, Remarks, declared_service
 
 NODES = "abc"
 

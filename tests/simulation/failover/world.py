@@ -9,25 +9,25 @@ from hashlib import sha256
 
 import structlog
 
-from tests.core.attachments.helpers import managed
-from tests.core.machine import Machine, allocation, set_device, volume
+from tests.registry.core.attachments.helpers import managed
+from tests.registry.core.machine import Machine, allocation, set_device, volume
 from tests.simulation.failover.hosts import FAILS, HANGS, IDLE, LATE, WORKS, Agent, Host
 from tests.simulation.failover.rules import Rules
 from tests.simulation.loop import NodeLoop, Scheduler
-from volstore.core.attachments.commands import FenceNode, ReportAttachments
-from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
-from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
-from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
-from volstore.core.claims.rows import WRITE
-from volstore.core.failover.commands import PauseFailover, SetFailover
-from volstore.core.failover.device_commands import SetFenceDevice
-from volstore.core.failover.host_commands import RequestPowerOff
-from volstore.core.failover.rows import Switch
-from volstore.core.legacy.commands import PutFenceDevice
-from volstore.core.nodes.commands import SetNodeStatus
-from volstore.core.standbys.rows import Standing
-from volstore.core.standbys.standing import ReportStanding
-from volstore.core.store import levels
+from volstore.registry.core.attachments.commands import FenceNode, ReportAttachments
+from volstore.registry.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
+from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
+from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
+from volstore.registry.core.claims.rows import WRITE
+from volstore.registry.core.failover.commands import PauseFailover, SetFailover
+from volstore.registry.core.failover.device_commands import SetFenceDevice
+from volstore.registry.core.failover.host_commands import RequestPowerOff
+from volstore.registry.core.failover.rows import Switch
+from volstore.registry.core.legacy.commands import PutFenceDevice
+from volstore.registry.core.nodes.commands import SetNodeStatus
+from volstore.registry.core.standbys.rows import Standing
+from volstore.registry.core.standbys.standing import ReportStanding
+from volstore.registry.core.store import levels
 
 SETTLING, FAULTY, QUIET = 15.0, 400.0, 250.0
 """Seconds before, with and after the faults."""

@@ -11,26 +11,26 @@ from types import SimpleNamespace
 
 from msgspec.structs import replace
 
-from tests.core.replicas.cluster import DISK
+from tests.registry.core.replicas.cluster import DISK
 from tests.simulation.loop import NodeLoop, Scheduler
 from tests.simulation.replicas import drbd
 from tests.simulation.replicas.options import check_options
 from tests.simulation.replicas.servers import NODES, Log, Pressure
 from tests.simulation.replicas.world import Model, with_writes
-from volstore.core.replicas.commands import OUTDATED
-from volstore.csi.calls import CallFailed
-from volstore.node.registry import Refused
-from volstore.node.replicas.copies import Copies
-from volstore.node.replicas.drbd import DOWN, FENCE_PEER, INCONSISTENT, Device
-from volstore.node.replicas.notes import Notes
-from volstore.node.replicas.pair_store import PairStore
-from volstore.node.replicas.probes import Counters
-from volstore.node.replicas.rounds import Surroundings
-from volstore.node.work import RegistryUnavailable
+from volstore.hosts.csi.calls import CallFailed
+from volstore.hosts.node.registry import Refused
+from volstore.hosts.node.replicas.copies import Copies
+from volstore.hosts.node.replicas.drbd import DOWN, FENCE_PEER, INCONSISTENT, Device
+from volstore.hosts.node.replicas.notes import Notes
+from volstore.hosts.node.replicas.pair_store import PairStore
+from volstore.hosts.node.replicas.probes import Counters
+from volstore.hosts.node.replicas.rounds import Surroundings
+from volstore.hosts.node.work import RegistryUnavailable
 from volstore.protocol.copy_checks import CheckOrders, CopyCheck
 from volstore.protocol.replica_notes import SERVING
 from volstore.protocol.replicas import IN_STEP, Granted, Replica
 from volstore.protocol.work import Work
+from volstore.registry.core.replicas.commands import OUTDATED
 
 MINOR, SIZE = 7800, 2**30
 _VERBS = {

@@ -9,9 +9,9 @@ from tests.simulation.replicas import drbd
 from tests.simulation.replicas.root_disks import DIES, PANICS, ModelWithPanics
 from tests.simulation.replicas.servers import NODES
 from tests.simulation.replicas.world import FAULT, Agent, World
-from volstore.node.replicas import steps
-from volstore.node.replicas.drbd import INCONSISTENT, SOURCE, TARGET, UP_TO_DATE
-from volstore.node.replicas.steps import Ask, Do
+from volstore.hosts.node.replicas import steps
+from volstore.hosts.node.replicas.drbd import INCONSISTENT, SOURCE, TARGET, UP_TO_DATE
+from volstore.hosts.node.replicas.steps import Ask, Do
 from volstore.protocol.replicas import IN_STEP, UNPROVEN
 
 SHUTS_DOWN, BLACKOUT = "shuts down in order, and boots", "loses power together with its peer, and both boot"

@@ -13,7 +13,7 @@ Most functions take a host, its peer and whether their connection is alive, and 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from volstore.node.replicas.drbd import (
+from volstore.hosts.node.replicas.drbd import (
     BEFORE_RESYNC,
     BEFORE_SOURCE,
     BEFORE_TARGET,

@@ -11,7 +11,7 @@ from tests.simulation.replicas.crashed_pairs import ModelWithShutdowns
 from tests.simulation.replicas.drbd import KNOWN, NEWER, SAME, UNNOTICED, USERS, Host
 from tests.simulation.replicas.root_disks import PANICS
 from tests.simulation.replicas.world import FAULT, HEALING, Model
-from volstore.node.replicas.drbd import CONNECTED, CONSISTENT, OUTDATED, UNKNOWN, UP_TO_DATE
+from volstore.hosts.node.replicas.drbd import CONNECTED, CONSISTENT, OUTDATED, UNKNOWN, UP_TO_DATE
 from volstore.protocol.replicas import BEHIND, PARTED, RESYNC
 
 BACK, RESTS, UNHEARD = "goes back", "holds its resyncs back", "gives up on the servers"

@@ -1,5 +1,5 @@
 """Ways to break the protocol, each of which takes one rule out of the real code. The search must find what then goes
-wrong. The numbers are those of the rules in volstore/core/replicas/README.md."""
+wrong. The numbers are those of the rules in volstore/registry/core/replicas/README.md."""
 
 from collections.abc import Callable
 from contextlib import ExitStack, contextmanager
@@ -8,17 +8,17 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from tests.core.replicas.cluster import DISK
+from tests.registry.core.replicas.cluster import DISK
 from tests.simulation.replicas import drbd
 from tests.simulation.replicas.drbd import LOST, TWO_WRITERS
 from tests.simulation.replicas.search import STUCK
-from volstore.core.commands import DECLARATIONS
-from volstore.core.replicas import access, demand, doubt, requests
-from volstore.core.replicas.commands import AskAboutCopy
-from volstore.node.replicas import steps
-from volstore.node.replicas.drbd import CONNECTING, FENCE_PEER, STANDALONE, UP_TO_DATE
+from volstore.hosts.node.replicas import steps
+from volstore.hosts.node.replicas.drbd import CONNECTING, FENCE_PEER, STANDALONE, UP_TO_DATE
 from volstore.protocol import replicas
 from volstore.protocol.replicas import BEHIND, CURRENT
+from volstore.registry.core.commands import DECLARATIONS
+from volstore.registry.core.replicas import access, demand, doubt, requests
+from volstore.registry.core.replicas.commands import AskAboutCopy
 
 MISTAKES = {}
 CUT, LOG_LOSS = "a loses the link", "b alone has stored the newest pair"

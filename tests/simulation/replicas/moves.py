@@ -5,8 +5,8 @@ from msgspec.structs import replace
 from tests.simulation.replicas import drbd
 from tests.simulation.replicas.servers import NODES
 from tests.simulation.replicas.world import FAULT, Agent, Model
-from volstore.node.replicas import steps
-from volstore.node.replicas.drbd import DOWN, INCONSISTENT, STANDALONE, UNKNOWN
+from volstore.hosts.node.replicas import steps
+from volstore.hosts.node.replicas.drbd import DOWN, INCONSISTENT, STANDALONE, UNKNOWN
 
 REPLACED, NEW_ADDRESS = "is to have its copy replaced", "disconnects for a new address"
 SHUTS_DOWN = "shuts down as a primary without the servers, and boots"

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from tests.simulation.replicas import drbd
 from tests.simulation.replicas.servers import NODES
 from tests.simulation.replicas.world import FAULT, HEALING, Model
-from volstore.node.replicas import steps
-from volstore.node.replicas.drbd import DISKLESS, UP_TO_DATE
-from volstore.node.replicas.steps import Do
+from volstore.hosts.node.replicas import steps
+from volstore.hosts.node.replicas.drbd import DISKLESS, UP_TO_DATE
+from volstore.hosts.node.replicas.steps import Do
 from volstore.protocol.replicas import ALONE, CURRENT
 
 DIES, FENCED = "has its root disk die", "is fenced while it runs"

@@ -10,20 +10,20 @@ from typing import NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tests.core.replicas.cluster import DISK, KEY, replicated
-from volstore.core import fsm
-from volstore.core.attachments import fences
-from volstore.core.backups.commands import NoteRecovery
-from volstore.core.claims.commands import ClaimVolume
-from volstore.core.claims.rows import WRITE
-from volstore.core.codec import Stamped
-from volstore.core.nodes.commands import SetNodeStatus
-from volstore.core.replicas import demand, doubt
-from volstore.core.replicas.commands import AskAboutCopy, RecallPair, ReplaceCopy
-from volstore.core.replicas.rows import Lag
-from volstore.core.replicas.tunnel_moves import MoveIntoTunnel
-from volstore.core.standbys.commands import JoinQueue
+from tests.registry.core.replicas.cluster import DISK, KEY, replicated
 from volstore.protocol.replicas import UNPROVEN, Pair
+from volstore.registry.core import fsm
+from volstore.registry.core.attachments import fences
+from volstore.registry.core.backups.commands import NoteRecovery
+from volstore.registry.core.claims.commands import ClaimVolume
+from volstore.registry.core.claims.rows import WRITE
+from volstore.registry.core.codec import Stamped
+from volstore.registry.core.nodes.commands import SetNodeStatus
+from volstore.registry.core.replicas import demand, doubt
+from volstore.registry.core.replicas.commands import AskAboutCopy, RecallPair, ReplaceCopy
+from volstore.registry.core.replicas.rows import Lag
+from volstore.registry.core.replicas.tunnel_moves import MoveIntoTunnel
+from volstore.registry.core.standbys.commands import JoinQueue
 
 NODES = "ab"
 EPOCH = 10

@@ -8,9 +8,9 @@ from tests.simulation.replicas.crashed_pairs import BLACKOUT, SHUTS_DOWN, ModelO
 from tests.simulation.replicas.drbd import LOST
 from tests.simulation.replicas.root_disks import PANICS
 from tests.simulation.replicas.search import STUCK, Counterexample, search
-from volstore.core.replicas import demand
-from volstore.node.replicas import steps
-from volstore.node.replicas.steps import Do
+from volstore.hosts.node.replicas import steps
+from volstore.hosts.node.replicas.steps import Do
+from volstore.registry.core.replicas import demand
 
 PANIC, SHUTDOWN, BOTH = f"a {PANICS}", f"b {SHUTS_DOWN}", f"a {BLACKOUT}"
 

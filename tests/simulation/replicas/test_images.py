@@ -7,11 +7,11 @@ from tests.simulation.replicas import drbd, images, world
 from tests.simulation.replicas.drbd import LOST
 from tests.simulation.replicas.images import BACK, ModelWithFreshImages, ModelWithImages
 from tests.simulation.replicas.search import STUCK, Counterexample, search
-from volstore.core.replicas import requests
-from volstore.node.replicas import steps
-from volstore.node.replicas.drbd import CONNECTED
-from volstore.node.replicas.steps import Do
+from volstore.hosts.node.replicas import steps
+from volstore.hosts.node.replicas.drbd import CONNECTED
+from volstore.hosts.node.replicas.steps import Do
 from volstore.protocol.replicas import WENT_BACK
+from volstore.registry.core.replicas import requests
 
 
 def test_the_promises_hold():

@@ -6,9 +6,9 @@ from msgspec.structs import replace
 from tests.simulation.replicas.drbd import LOST
 from tests.simulation.replicas.moves import NEW_ADDRESS, REPLACED, SHUTS_DOWN, ModelWithMoves
 from tests.simulation.replicas.search import STUCK, Counterexample, search
-from volstore.core.replicas import replacing
-from volstore.node.replicas import steps
+from volstore.hosts.node.replicas import steps
 from volstore.protocol.replicas import CURRENT
+from volstore.registry.core.replicas import replacing
 
 
 @pytest.mark.parametrize("deed", [f"b {REPLACED}", f"a {NEW_ADDRESS}", f"a {SHUTS_DOWN}"])

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from tests.parts import nightly
 from tests.simulation.replicas.root_disks import DIES, FENCED, PANICS, ModelWithPanics, ModelWithRootDisks
 from tests.simulation.replicas.search import Counterexample, search
-from volstore.core.replicas import demand
+from volstore.registry.core.replicas import demand
 
 
 @pytest.mark.parametrize("fault", [f"a {DIES}", f"b {DIES}", *nightly([f"a {FENCED}"])])

@@ -6,11 +6,11 @@ from tests.simulation.replicas import drbd
 from tests.simulation.replicas.mistakes import MISTAKES, making
 from tests.simulation.replicas.search import STUCK, Counterexample, search
 from tests.simulation.replicas.world import Model
-from volstore.core.replicas.requests import RULES
-from volstore.node.replicas import steps
-from volstore.node.replicas.drbd import DISKLESS
-from volstore.node.replicas.steps import Do
+from volstore.hosts.node.replicas import steps
+from volstore.hosts.node.replicas.drbd import DISKLESS
+from volstore.hosts.node.replicas.steps import Do
 from volstore.protocol.replicas import FORMATTED, WENT_BACK
+from volstore.registry.core.replicas.requests import RULES
 
 FAULTS = 2
 
@@ -54,7 +54,7 @@ def test_the_real_rules_withstand_the_faults_of_the_longer_counterexamples(fault
 
 
 def test_rule_4_protects_the_target_of_a_holder_that_does_not_yield(monkeypatch):
-    monkeypatch.setattr("volstore.core.replicas.demand._yields", lambda state, own, other: False)
+    monkeypatch.setattr("volstore.registry.core.replicas.demand._yields", lambda state, own, other: False)
     assert search(Model(), MISTAKES["rule_4_resync_leaves_its_target_current"].faults).states
 
 

@@ -9,7 +9,7 @@ from tests.parts import nightly
 from tests.simulation.replicas import drbd
 from tests.simulation.replicas.servers import in_plain_text
 from tests.simulation.replicas.tunnel import PLAIN_TEXT, TunnelSimulation, random_faults
-from volstore.core.replicas import doubt
+from volstore.registry.core.replicas import doubt
 
 
 @pytest.mark.parametrize("seed", [*range(5), *nightly(range(5, 100))])

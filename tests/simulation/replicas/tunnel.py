@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from tests.simulation.replicas import drbd
 from tests.simulation.replicas.agents import Computer, Simulation
 from tests.simulation.replicas.servers import Log, in_plain_text
-from volstore.node.replicas.drbd import DOWN
-from volstore.node.withdrawal import Withdrawal
+from volstore.hosts.node.replicas.drbd import DOWN
+from volstore.hosts.node.withdrawal import Withdrawal
 from volstore.protocol.tunnel import INDEX
 
 PLAIN_TEXT = "a copy has left the tunnel"

@@ -13,9 +13,8 @@ from msgspec.structs import replace
 from tests.simulation.replicas import drbd
 from tests.simulation.replicas.drbd import USERS, Host
 from tests.simulation.replicas.servers import CALM, EPOCH, NODES, PRESSURES, Log, Servers
-from volstore.core.replicas.commands import OUTDATED
-from volstore.node.replicas import steps
-from volstore.node.replicas.drbd import (
+from volstore.hosts.node.replicas import steps
+from volstore.hosts.node.replicas.drbd import (
     CONNECTED,
     CONNECTING,
     DISKLESS,
@@ -25,8 +24,9 @@ from volstore.node.replicas.drbd import (
     UNCONNECTED,
     UP_TO_DATE,
 )
-from volstore.node.replicas.steps import Ask, Do
+from volstore.hosts.node.replicas.steps import Ask, Do
 from volstore.protocol.replicas import CURRENT, IN_STEP, LET_GO, PARTED, PROMOTE, TAKE_OVER, Orders
+from volstore.registry.core.replicas.commands import OUTDATED
 
 HEALING, CHANCE, FAULT = range(3)
 """The kinds of events. A healing event happens sooner or later, a chance event need not, and faults are counted."""

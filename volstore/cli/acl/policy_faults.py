@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from volstore.common.text import did_you_mean
-from volstore.core.acl import rights
 from volstore.formats.hcl import json_form, parser
 from volstore.formats.hcl.fields import show
 from volstore.formats.hcl.parser import HclError, Item, Value
+from volstore.registry.core.acl import rights
 
 _NAMED: dict[str, tuple[Collection[str], Collection[str]]] = {
     "namespace": (rights.NAMESPACE_POLICIES, rights.CAPABILITIES),

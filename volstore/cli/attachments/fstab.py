@@ -177,14 +177,14 @@ def _is_mounted(path: str) -> bool:
 def _seal(path: str) -> None:
     """Make the empty mount point immutable. If its file system can't do that, warn the user and go on."""
     # The import is here because the other commands need no code of the node agent.
-    from volstore.node.host.user_path import seal_here
+    from volstore.hosts.node.host.user_path import seal_here
 
     if why := seal_here(path):
         complain(f"{path} stays writable while its volume is absent: it can't be made immutable: {why}")
 
 
 def _has_own_files(path: str) -> bool:
-    from volstore.node.host.user_path import has_own_files
+    from volstore.hosts.node.host.user_path import has_own_files
 
     return not mountinfo.read().at(path) and has_own_files(path)
 
@@ -315,9 +315,9 @@ def seal() -> None:
 def _block_paths_of_containers() -> None:
     """Keep restart policies from starting a service's containers after a crash, with or without a bare mount point.
     The node agent would do that too late, because the engines start before it."""
-    from volstore.node.holds.hold_store import HoldStore
-    from volstore.node.host.user_path import block_here
-    from volstore.node.settings import TABLE
+    from volstore.hosts.node.holds.hold_store import HoldStore
+    from volstore.hosts.node.host.user_path import block_here
+    from volstore.hosts.node.settings import TABLE
 
     config_file = str(_NODE_CONFIG) if _NODE_CONFIG.exists() else None
     try:

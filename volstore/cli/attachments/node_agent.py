@@ -24,7 +24,7 @@ from volstore.cli_common.paging import Paging, choice_options
 from volstore.client import ClientError, SyncClient, segment
 from volstore.common.text import command_line
 from volstore.common.text_files import parse_json
-from volstore.node.settings import SETTINGS
+from volstore.hosts.node.settings import SETTINGS
 
 _CONFIG_VARIABLE = "VOLSTORE_NODE_CONFIG"
 _LONGEST_SLEEP = 60.0
@@ -70,11 +70,11 @@ def run(config_file: str | None, log_format: str, **flags: Any) -> None:
     """
     given = handed_over(config_file, log_format, **flags)
     # Replace this process. The node agent runs for months, and would keep the command line's modules in its memory.
-    os.execv(sys.executable, [sys.executable, "-P", "-m", "volstore.node", given])
+    os.execv(sys.executable, [sys.executable, "-P", "-m", "volstore.hosts.node", given])
 
 
 def handed_over(config_file: str | None, log_format: str, **flags: Any) -> str:
-    """Pack the settings into the single argument that `python -m volstore.node` takes."""
+    """Pack the settings into the single argument that `python -m volstore.hosts.node` takes."""
     return json.dumps([{name: value for name, value in flags.items() if value}, config_file, log_format])
 
 

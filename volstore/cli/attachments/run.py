@@ -1,8 +1,8 @@
 """`volstore run`: runs a command on a volume when it is this host's turn.
 
 This file checks the options, so that a mistake shows at once and not when a standby is needed. The work is done by
-volstore/run/: runner.py (the queue and the mounts), turn.py (the service itself), checks.py (the storage check and the
-health check) and agent.py (the requests to the node agent).
+volstore/hosts/run/: runner.py (the queue and the mounts), turn.py (the service itself), checks.py (the storage check
+and the health check) and agent.py (the requests to the node agent).
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from volstore.linux.mounts import mountinfo
 from volstore.protocol.service_events import MOST_VOLUMES
 
 if TYPE_CHECKING:
-    from volstore.run.service import Service
+    from volstore.hosts.run.service import Service
 
 _CLEAN_SIGNALS = (signal.SIGHUP, signal.SIGINT, signal.SIGTERM, signal.SIGPIPE)
 """If the command dies of one of these signals, `volstore run` dies of the same signal. systemd counts such a death as
@@ -178,8 +178,8 @@ def run(socket_path: Path, **given: Any) -> int:
     """
     import asyncio
 
-    from volstore.layout.gathering import watch
-    from volstore.run.runner import Runner
+    from volstore.hosts.layout.gathering import watch
+    from volstore.hosts.run.runner import Runner
     from volstore.setup.run_unit import own_file
 
     service = checked_service(**given)
@@ -205,11 +205,11 @@ def checked_service(
     **options: Any,
 ) -> Service:
     """Return the service that the arguments of `run` describe. Raises click's errors if it can't run on this host."""
+    from volstore.hosts.run.checks import Health
+    from volstore.hosts.run.service import Service
+    from volstore.hosts.run.turn import NOT_FOUND
     from volstore.linux.addresses import parse
     from volstore.linux.process.workload import account
-    from volstore.run.checks import Health
-    from volstore.run.service import Service
-    from volstore.run.turn import NOT_FOUND
 
     if not volume or not path or not command[0]:
         raise click.UsageError("VOLUME, PATH and COMMAND must not be empty")

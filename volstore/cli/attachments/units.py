@@ -24,8 +24,8 @@ from volstore.protocol.phrases import IMAGES_UNREPORTED, NOT_ANSWERED
 from volstore.protocol.work import OTHER_COMMAND
 
 if TYPE_CHECKING:
+    from volstore.hosts.run.service import Service
     from volstore.protocol.control_socket import Line
-    from volstore.run.service import Service
     from volstore.setup.run_unit import RunUnit
 
 _TYPED = f"{__name__}.typed"
@@ -66,7 +66,7 @@ def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
     data.
     """
     from volstore.cli.attachments.unsafe_services import refuse_unsafe, with_host_name
-    from volstore.run.clients import before_image, engines_in, text_of
+    from volstore.hosts.run.clients import before_image, engines_in, text_of
     from volstore.setup.services import program_for_units
 
     with _unit_of(given["namespace"], given["volume"]) as unit:
@@ -206,7 +206,7 @@ def _tell_difference(socket_path: Path, service: Service) -> None:
 
 def _tell_verdict(socket_path: Path, service: Service) -> None:
     """Wait until the run has looked at its containers and volumes, and say whether the data lies on those."""
-    from volstore.layout.gathering import engine_of
+    from volstore.hosts.layout.gathering import engine_of
 
     def is_final(found: Line) -> bool:
         return bool(found["Misplaced"] or found.get("IsSettled") or not found["IsDue"])

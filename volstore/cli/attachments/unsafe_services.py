@@ -8,13 +8,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from volstore.cli_common.output import Failed, FailedInLines, echo
-from volstore.layout.gathering import Review, engine_of
-from volstore.layout.rules import NO_PATH, Flaw
+from volstore.hosts.layout.gathering import Review, engine_of
+from volstore.hosts.layout.rules import NO_PATH, Flaw
+from volstore.hosts.run import clients
+from volstore.hosts.run.service import Service
 from volstore.linux.engines.containers import docker_daemon
 from volstore.linux.process.workload import ExitError
 from volstore.protocol.work import PLACES_CURE
-from volstore.run import clients
-from volstore.run.service import Service
 from volstore.setup.run_unit import RunUnit
 
 _ASK_SECONDS = 60.0

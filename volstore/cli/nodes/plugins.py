@@ -305,8 +305,8 @@ async def _ask_all(sockets: dict[str, str]) -> list[dict[str, Any]]:
 
 
 async def _ask(plugin_id: str, socket: str) -> dict[str, Any]:
-    from volstore.csi.calls import CallFailed, Driver
-    from volstore.node.plugins.plugins import BadDriver, probe, take_fingerprint
+    from volstore.hosts.csi.calls import CallFailed, Driver
+    from volstore.hosts.node.plugins.plugins import BadDriver, probe, take_fingerprint
 
     driver = Driver(socket)
     try:

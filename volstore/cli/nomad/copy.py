@@ -25,9 +25,9 @@ from volstore.cli.volumes.plans import batches, plan
 from volstore.cli_common.output import Failed, complain
 from volstore.cli_common.paging import listed
 from volstore.client import BadAnswer, ClientError, HttpError, SyncClient, Unreachable, segment
-from volstore.core.volumes.rows import REDACTED
 from volstore.formats.hcl.volume_file import definition
 from volstore.protocol import plans
+from volstore.registry.core.volumes.rows import REDACTED
 
 # The part below reads Nomad's nodes, volumes and claims, and converts them to volstore's form. Fields that Nomad hides
 # are left out.

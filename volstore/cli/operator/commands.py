@@ -274,7 +274,7 @@ def encrypt(directory: Path, key_file: Path | None) -> None:
     A server with a key refuses clear data, as anybody could have written it. With this command you vouch for that data.
     So run it once, by hand, and never before each start. It removes the files kept for `log_retention`.
     """
-    from volstore.server import offline
+    from volstore.registry.server import offline
 
     try:
         echo(offline.encrypt(directory, key_file))
@@ -292,7 +292,7 @@ def reset_bootstrap(directory: Path, index: int, key_file: Path | None) -> None:
     INDEX is the reset index in the refusal of `acl bootstrap`. This writes the file acl-bootstrap-reset. A server with
     a key believes that file only if its key signed it.
     """
-    from volstore.server import offline
+    from volstore.registry.server import offline
 
     try:
         echo(offline.reset_bootstrap(directory, key_file, index))
@@ -313,7 +313,7 @@ def recover(directory: Path, key_file: Path | None, raft_advertise: str | None, 
     their old data.
     """
     from volstore.agent import settings
-    from volstore.server import offline
+    from volstore.registry.server import offline
 
     try:
         address = "" if raft_advertise is None else settings.reachable(raft_advertise)

@@ -29,7 +29,7 @@ def verify(directory: Path, key_file: Path | None, as_json: bool) -> None:
     "In clear" counts the files that hold something unencrypted; --json names them. The exit code is 1 if a server would
     refuse to start from this log. Only with the server's key does a changed or moved record show.
     """
-    from volstore.server import offline
+    from volstore.registry.server import offline
 
     try:
         report = offline.verify_journal(directory, key_file)
@@ -64,7 +64,7 @@ def dump(directory: Path) -> None:
 
     An unreadable record gives a line with a "problem", and exit code 1.
     """
-    from volstore.server import offline
+    from volstore.registry.server import offline
 
     problems = 0
     try:

@@ -29,7 +29,7 @@ _FILE = click.argument("file", metavar="FILE", type=click.Path(path_type=Path))
 @_FILE
 def create(file: Path) -> None:
     """Write one new key to FILE. An existing file is not overwritten."""
-    from volstore.server.config import keys as encryption_keys
+    from volstore.registry.server.config import keys as encryption_keys
 
     try:
         name = encryption_keys.create_keys(file)
@@ -47,7 +47,7 @@ def rotate(file: Path) -> None:
     moments need the old key until `log_retention` has passed; then remove it from FILE. Remove an old key for backups
     when you no longer need any backup for which `volstore operator backup inspect` shows it.
     """
-    from volstore.server.config import keys as encryption_keys
+    from volstore.registry.server.config import keys as encryption_keys
 
     try:
         name = encryption_keys.rotate_keys(file)
@@ -64,7 +64,7 @@ def rotate(file: Path) -> None:
 @polled
 def list_names(file: Path, paging: Paging, form: Form) -> None:
     """Print the names of the keys in FILE, the current one first, but not the keys."""
-    from volstore.server.config import keys as encryption_keys
+    from volstore.registry.server.config import keys as encryption_keys
 
     try:
         found = encryption_keys.names(file)

@@ -33,7 +33,7 @@ def reload(pid: int) -> None:
 
     The exit code is 1 if the server refuses them. `systemctl reload volstore` runs this command.
     """
-    from volstore.server import reloading  # This is imported here, so that `volstore status` starts quickly.
+    from volstore.registry.server import reloading  # This is imported here, so that `volstore status` starts quickly.
 
     try:
         reloading.ask(pid)

@@ -8,9 +8,9 @@ import shlex
 from pathlib import Path
 from typing import NamedTuple
 
-from volstore.backup.archive import BackupMeta, BadBackup, unpack
-from volstore.backup.destinations import DestinationError, destination_at
 from volstore.drill.targets.target import Backups, TargetError, run
+from volstore.registry.backup.archive import BackupMeta, BadBackup, unpack
+from volstore.registry.backup.destinations import DestinationError, destination_at
 
 _LIST_WITHIN = 60.0
 _FETCH_WITHIN = 600.0

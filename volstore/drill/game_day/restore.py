@@ -9,12 +9,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from volstore.backup.archive import BadBackup, unpack
 from volstore.drill.exchange import Exchange
 from volstore.drill.game_day.latest import Latest
 from volstore.drill.game_day.record import Restored
 from volstore.drill.record import Check
 from volstore.drill.targets.target import Target, TargetError, bare_environment, run
+from volstore.registry.backup.archive import BadBackup, unpack
 
 _WITHIN = 900.0
 """Each step may take so many seconds, which is enough for a server to replay a week of its log."""

@@ -20,7 +20,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from volstore.csi.serving import serve
+from volstore.hosts.csi.serving import serve
 from volstore.linux.mounts import mountinfo
 from volstore.plugins.dir.plugin import DirPlugin
 

@@ -7,8 +7,8 @@ import os
 import tempfile
 from pathlib import Path
 
-from volstore.csi.serving import Refusal
-from volstore.csi.targets import remove_target
+from volstore.hosts.csi.serving import Refusal
+from volstore.hosts.csi.targets import remove_target
 from volstore.linux import syscalls
 from volstore.linux.mounts import mountinfo
 from volstore.plugins.dir import files

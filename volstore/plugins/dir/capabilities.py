@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from volstore.csi.requests import Unsupported, checked_capability, mount_flags_in
+from volstore.hosts.csi.requests import Unsupported, checked_capability, mount_flags_in
 
 _ATIME = frozenset(("noatime", "relatime"))
 _FLAGS: dict[str, tuple[frozenset[str], frozenset[str]]] = {

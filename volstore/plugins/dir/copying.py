@@ -20,8 +20,8 @@ from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from volstore.csi import threads
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi import threads
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux import syscalls
 from volstore.linux.filesystem import files as kernel
 from volstore.linux.filesystem import trees

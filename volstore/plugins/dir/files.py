@@ -19,7 +19,7 @@ import stat
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from volstore.csi import threads
+from volstore.hosts.csi import threads
 from volstore.linux import syscalls
 from volstore.linux.mounts import mountinfo
 from volstore.plugins.dir import trash

@@ -12,7 +12,7 @@ import errno
 import os
 from pathlib import Path
 
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux.mounts import mountinfo
 from volstore.plugins.dir import files
 from volstore.plugins.dir.shared_folder import unmounted_above

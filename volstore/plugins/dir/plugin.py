@@ -18,11 +18,20 @@ from typing import Any
 
 from volstore.common.text import bytes_text
 from volstore.common.units import MAX_INT64
-from volstore.csi import storage_report
-from volstore.csi.requests import Unsupported, confirmation, page, path_in, required, rpcs, segments_of, size_range
-from volstore.csi.serving import Answer, Refusal, plugin_info
-from volstore.csi.storage_report import StorageReport
-from volstore.csi.targets import remove_target
+from volstore.hosts.csi import storage_report
+from volstore.hosts.csi.requests import (
+    Unsupported,
+    confirmation,
+    page,
+    path_in,
+    required,
+    rpcs,
+    segments_of,
+    size_range,
+)
+from volstore.hosts.csi.serving import Answer, Refusal, plugin_info
+from volstore.hosts.csi.storage_report import StorageReport
+from volstore.hosts.csi.targets import remove_target
 from volstore.linux.devices.loop_files import devices_of
 from volstore.linux.mounts import mountinfo
 from volstore.plugins.dir import NAME, PROPERTIES, binds, files, loop_devices, trash, volumes

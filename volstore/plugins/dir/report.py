@@ -1,4 +1,5 @@
-"""The plugin's report about its folder (volstore/csi/storage_report.py), and the removal of leftovers in the folder."""
+"""The plugin's report about its folder (volstore/hosts/csi/storage_report.py), and the removal of leftovers in the
+folder."""
 
 from __future__ import annotations
 
@@ -12,8 +13,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from volstore.csi import threads
-from volstore.csi.storage_report import Contents, Item, StorageReport, limits_of
+from volstore.hosts.csi import threads
+from volstore.hosts.csi.storage_report import Contents, Item, StorageReport, limits_of
 from volstore.linux.filesystem import files as kernel
 from volstore.linux.filesystem import trees
 from volstore.plugins.dir import files, room, trash

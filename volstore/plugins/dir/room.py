@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from volstore.common.text import bytes_text
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux.filesystem import files as kernel
 from volstore.linux.mounts import mountinfo
 

@@ -16,7 +16,7 @@ import secrets
 import shutil
 from pathlib import Path
 
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux.mounts import mountinfo
 from volstore.plugins.dir import files, identity, nfs
 

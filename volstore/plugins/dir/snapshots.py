@@ -6,7 +6,7 @@ from pathlib import Path
 
 import msgspec
 
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.plugins.dir import files
 from volstore.plugins.dir.room import Room
 from volstore.plugins.dir.volumes import ID, Content, ids_for

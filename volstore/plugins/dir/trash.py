@@ -13,7 +13,7 @@ import secrets
 from concurrent.futures import Future
 from pathlib import Path
 
-from volstore.csi import threads
+from volstore.hosts.csi import threads
 from volstore.linux.filesystem import trees
 
 PREFIX = ".deleted-"

@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from pathlib import Path
 
-from volstore.csi import threads
+from volstore.hosts.csi import threads
 from volstore.linux.filesystem import trees
 from volstore.plugins.dir.room import Amount
 

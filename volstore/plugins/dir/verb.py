@@ -162,7 +162,7 @@ def verb(directory: Path, socket_path: Path, node_id: str | None, shared: bool, 
 
 
 async def _serve(plugin: DirPlugin, directory: Path, socket_path: Path) -> None:
-    from volstore.csi.serving import Refusal, serve
+    from volstore.hosts.csi.serving import Refusal, serve
 
     try:
         await plugin.probe({})

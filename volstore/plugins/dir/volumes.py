@@ -19,8 +19,8 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from volstore.csi.requests import Range
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.requests import Range
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux.devices.loop_files import devices_of
 from volstore.linux.mounts import mountinfo
 from volstore.plugins.dir import copying, files

@@ -11,9 +11,9 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
-from volstore.csi.requests import path_in, required
-from volstore.csi.serving import Answer
-from volstore.csi.targets import remove_target
+from volstore.hosts.csi.requests import path_in, required
+from volstore.hosts.csi.serving import Answer
+from volstore.hosts.csi.targets import remove_target
 from volstore.plugins.lvm import devices, file_systems
 from volstore.plugins.lvm.changes import Changes
 from volstore.plugins.lvm.file_systems import Capability

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.plugins.lvm import damage, devices, file_systems, programs, space
 from volstore.plugins.lvm.declaration import own_tag
 from volstore.plugins.lvm.group import (

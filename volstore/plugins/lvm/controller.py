@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from volstore.csi.requests import Range, Unsupported, confirmation, page, required, rpcs, segments_of, size_range
-from volstore.csi.serving import Answer, Refusal
+from volstore.hosts.csi.requests import Range, Unsupported, confirmation, page, required, rpcs, segments_of, size_range
+from volstore.hosts.csi.serving import Answer, Refusal
 from volstore.plugins.lvm import NAME, file_systems, programs
 from volstore.plugins.lvm.changes import Changes
 from volstore.plugins.lvm.file_systems import EXT4, Capability, capability_of

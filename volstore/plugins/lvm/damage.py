@@ -6,7 +6,7 @@ where they outlast a reboot and the host's root disk. repair.py sets them.
 
 from __future__ import annotations
 
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.plugins.lvm.group import OWN_TAG, POOL, SNAPSHOT, VOLUME, Group, LogicalVolume, value_in
 
 REPAIR_KEY = "repair"

@@ -11,7 +11,7 @@ import re
 from hashlib import sha256
 from pathlib import Path
 
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.plugins.lvm import programs
 from volstore.plugins.lvm.group import OWN_TAG, POOL, Group, tag, value_in
 

@@ -7,10 +7,10 @@ from abc import ABC, abstractmethod
 from pathlib import Path
 from typing import Any
 
-from volstore.csi import threads
-from volstore.csi.requests import Unsupported, path_in, required, rpcs
-from volstore.csi.serving import Answer, Refusal
-from volstore.csi.targets import remove_target
+from volstore.hosts.csi import threads
+from volstore.hosts.csi.requests import Unsupported, path_in, required, rpcs
+from volstore.hosts.csi.serving import Answer, Refusal
+from volstore.hosts.csi.targets import remove_target
 from volstore.linux import syscalls
 from volstore.linux.mounts import mountinfo
 from volstore.plugins.lvm import devices

@@ -10,7 +10,7 @@ import os
 from hashlib import sha256
 from pathlib import Path
 
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux.devices import block_devices
 from volstore.linux.mounts import mountinfo
 from volstore.plugins.lvm import programs

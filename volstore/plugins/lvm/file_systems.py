@@ -7,8 +7,8 @@ import struct
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from volstore.csi.requests import Unsupported, checked_capability, mount_flags_in
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.requests import Unsupported, checked_capability, mount_flags_in
+from volstore.hosts.csi.serving import Refusal
 from volstore.plugins.lvm import programs
 from volstore.plugins.lvm.group import BLOCK
 

@@ -11,7 +11,7 @@ from hashlib import sha256
 
 import msgspec
 
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.plugins.lvm import programs
 
 VOLUME, SNAPSHOT, UNFINISHED, BACKUP = "volume", "snapshot", "unfinished", "backup"

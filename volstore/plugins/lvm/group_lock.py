@@ -1,7 +1,7 @@
 """Gets a shared volume group's lock for the plugin. Messages call that lock the host's "turn".
 
-volstore/node/group_locks.py has the node agent's side. The plugin asks for the lock itself, so no caller of its socket
-can make it change the group without the lock.
+volstore/hosts/node/group_locks.py has the node agent's side. The plugin asks for the lock itself, so no caller of its
+socket can make it change the group without the lock.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux.filesystem.lock_files import locked
 from volstore.plugins.lvm.group import Group
 from volstore.protocol import control_socket

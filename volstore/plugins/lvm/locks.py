@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 from volstore.common.tasks import Supervisor, log_only
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux.filesystem.lock_files import locked
 
 WAIT_SECONDS = 45.0

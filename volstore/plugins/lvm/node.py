@@ -11,8 +11,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from volstore.csi.requests import path_in, required, size_range
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.requests import path_in, required, size_range
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux import syscalls
 from volstore.linux.mounts import mountinfo
 from volstore.plugins.lvm import damage, devices, file_systems

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from volstore.csi import storage_report
-from volstore.csi.serving import Answer, plugin_info, serve
+from volstore.hosts.csi import storage_report
+from volstore.hosts.csi.serving import Answer, plugin_info, serve
 from volstore.plugins.lvm import NAME, PROPERTIES
 from volstore.plugins.lvm.backups import BackupSnapshots
 from volstore.plugins.lvm.controller import Controller

@@ -15,7 +15,7 @@ from functools import cache
 from pathlib import Path
 
 from volstore.common.programs import find_program
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux.process.children import pidfd_open
 from volstore.linux.syscalls import memory_file
 from volstore.protocol.replicas import PORTS

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import msgspec
 
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux.devices import block_devices
 from volstore.plugins.lvm import group as groups
 from volstore.plugins.lvm.group import Group

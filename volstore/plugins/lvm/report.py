@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from volstore.csi.storage_report import Contents, Item, StorageReport
+from volstore.hosts.csi.storage_report import Contents, Item, StorageReport
 from volstore.plugins.lvm import damage, devices, space
 from volstore.plugins.lvm.group import SNAPSHOT, VOLUME, Group
 from volstore.plugins.lvm.storage import Storage

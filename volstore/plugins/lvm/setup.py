@@ -14,7 +14,7 @@ import click
 
 from volstore.cli_common.output import Failed, complain
 from volstore.common import paths
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.plugins.lvm import NAME, declaration
 from volstore.plugins.lvm import group as groups
 from volstore.plugins.lvm.controller import LOCAL_KEY, SHARED_KEY

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from volstore.csi.serving import Refusal
-from volstore.csi.storage_report import GROUP_METADATA, POOL_METADATA, SPACE, Limit
+from volstore.hosts.csi.serving import Refusal
+from volstore.hosts.csi.storage_report import GROUP_METADATA, POOL_METADATA, SPACE, Limit
 from volstore.plugins.lvm.damage import repair_command
 from volstore.plugins.lvm.group import METADATA_SIZE, POOL, Group
 

@@ -14,7 +14,7 @@ from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 
 from volstore.common.tasks import Supervisor, log_only, wait_for
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux.devices.block_devices import read_from_each
 from volstore.linux.filesystem.lock_files import locked
 from volstore.plugins.lvm import damage, declaration, devices

@@ -134,7 +134,7 @@ def repair_pool(group_name: str, accepted: tuple[str, ...]) -> None:
     """
     import asyncio
 
-    from volstore.csi.serving import Refusal
+    from volstore.hosts.csi.serving import Refusal
     from volstore.plugins.lvm.repair import accept_loss, repair
     from volstore.plugins.lvm.storage import in_words
 

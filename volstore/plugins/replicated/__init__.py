@@ -1,8 +1,8 @@
 """`volstore plugin replicated`: a CSI plugin whose volumes have two copies, on the own disks of two hosts.
 
-The servers decide where the copies lie, and the node agents run DRBD (volstore/core/replicas/README.md). This plugin
-has the layers below and above DRBD: the logical volumes of this host's copies, and the file system on DRBD's device.
-It learns from the node agent's notes what it may do with such a device (volstore/protocol/replica_notes.py).
+The servers decide where the copies lie, and the node agents run DRBD (volstore/registry/core/replicas/README.md). This
+plugin has the layers below and above DRBD: the logical volumes of this host's copies, and the file system on DRBD's
+device. It learns from the node agent's notes what it may do with such a device (volstore/protocol/replica_notes.py).
 
 The node agent makes three calls that aren't CSI's. All can be repeated.
 

@@ -11,7 +11,7 @@ import asyncio
 import os
 from pathlib import Path
 
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.plugins.lvm import devices, programs
 from volstore.plugins.lvm.changes import Changes, lvcreate_options
 from volstore.plugins.lvm.damage import LOST_TAG

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from volstore.csi.requests import Range, Unsupported, confirmation, required, rpcs, size_range
-from volstore.csi.serving import Answer, Refusal
+from volstore.hosts.csi.requests import Range, Unsupported, confirmation, required, rpcs, size_range
+from volstore.hosts.csi.serving import Answer, Refusal
 from volstore.plugins.lvm import file_systems, programs
 from volstore.plugins.lvm.controller import DEFAULT_SIZE, capabilities_in, check_parameters, content_for, size_for
 from volstore.plugins.lvm.group import BLOCK

@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from volstore.csi import threads
-from volstore.csi.requests import path_in, required
-from volstore.csi.serving import Answer, Refusal
+from volstore.hosts.csi import threads
+from volstore.hosts.csi.requests import path_in, required
+from volstore.hosts.csi.serving import Answer, Refusal
 from volstore.linux.filesystem.files import sync_file_system
 from volstore.plugins.lvm import backups, damage, devices, programs
 from volstore.plugins.lvm.group import BLOCK, COPY

@@ -10,7 +10,7 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from volstore.cli_common.output import Failed, complain
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux import routes, wireguard
 from volstore.plugins.lvm import programs
 from volstore.protocol.replicas import PORTS

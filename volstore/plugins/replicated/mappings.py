@@ -8,8 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from volstore.csi import threads
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi import threads
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux.devices import block_devices
 from volstore.plugins.lvm import devices, programs
 from volstore.plugins.lvm.group import COPY, kind_of

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from typing import Any, NamedTuple
 
-from volstore.csi.requests import required
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.requests import required
+from volstore.hosts.csi.serving import Refusal
 from volstore.plugins.lvm.group import COPY, META, digest, name_from, stem_of
 from volstore.protocol.replicas import name_ending
 

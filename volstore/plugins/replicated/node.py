@@ -13,9 +13,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from volstore.csi import threads
-from volstore.csi.requests import path_in, size_range
-from volstore.csi.serving import Answer, Refusal
+from volstore.hosts.csi import threads
+from volstore.hosts.csi.requests import path_in, size_range
+from volstore.hosts.csi.serving import Answer, Refusal
 from volstore.linux import syscalls
 from volstore.linux.mounts import mountinfo
 from volstore.plugins.lvm import devices, file_systems

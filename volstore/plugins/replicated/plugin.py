@@ -6,8 +6,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from volstore.csi import storage_report
-from volstore.csi.serving import Answer, plugin_info
+from volstore.hosts.csi import storage_report
+from volstore.hosts.csi.serving import Answer, plugin_info
 from volstore.plugins.lvm.locks import Locks
 from volstore.plugins.lvm.plugin import get_plugin_capabilities
 from volstore.plugins.replicated import NAME, PROPERTIES, controller, sectors

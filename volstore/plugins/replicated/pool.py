@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux.filesystem.lock_files import locked
 from volstore.plugins.lvm import damage, declaration, devices
 from volstore.plugins.lvm.group import POOL, Group

@@ -7,7 +7,7 @@ import shutil
 from pathlib import Path
 
 from volstore.common import paths
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux.devices.loop_files import devices_of
 from volstore.linux.filesystem.files import sync_file_system
 from volstore.linux.mounts import mountinfo

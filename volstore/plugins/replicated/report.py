@@ -9,8 +9,8 @@ from collections import Counter
 from msgspec.structs import replace
 
 from volstore.common.tasks import Supervisor, log_only
-from volstore.csi.serving import Refusal
-from volstore.csi.storage_report import GROUP_METADATA, Contents, Item, StorageReport
+from volstore.hosts.csi.serving import Refusal
+from volstore.hosts.csi.storage_report import GROUP_METADATA, Contents, Item, StorageReport
 from volstore.plugins.lvm import space
 from volstore.plugins.lvm.group import COPY, POOL, value_in
 from volstore.plugins.replicated import host

@@ -24,7 +24,7 @@ from typing import NamedTuple, NoReturn
 
 from volstore.common import paths
 from volstore.common.private_files import replace_private
-from volstore.csi import threads
+from volstore.hosts.csi import threads
 from volstore.linux import syscalls
 from volstore.linux.mounts import ext4, mountinfo
 from volstore.plugins.replicated import stalls

@@ -16,8 +16,8 @@ import msgspec
 from volstore.cli_common.output import Failed, complain, echo
 from volstore.common import paths
 from volstore.common.units import parse_size
-from volstore.csi.serving import Refusal
 from volstore.formats.toml import toml
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux import wireguard
 from volstore.linux.filesystem.lock_files import locked
 from volstore.linux.mounts import mountinfo

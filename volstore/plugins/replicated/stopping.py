@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 from urllib.parse import unquote
 
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi.serving import Refusal
 from volstore.linux.devices.loop_files import devices_of
 from volstore.linux.filesystem.lock_files import locked
 from volstore.plugins.lvm import devices, programs

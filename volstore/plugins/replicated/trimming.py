@@ -18,8 +18,8 @@ from functools import partial
 from pathlib import Path
 
 from volstore.common.tasks import Supervisor, log_only
-from volstore.csi import threads
-from volstore.csi.serving import Refusal
+from volstore.hosts.csi import threads
+from volstore.hosts.csi.serving import Refusal
 from volstore.plugins.lvm import devices, programs
 from volstore.plugins.lvm.group import BLOCK
 from volstore.plugins.lvm.locks import Locks

@@ -90,7 +90,7 @@ def verb(file: Path, node_socket: Path) -> None:
     """
     import asyncio
 
-    from volstore.csi.serving import serve
+    from volstore.hosts.csi.serving import serve
     from volstore.plugins.replicated.plugin import answers
     from volstore.plugins.replicated.settings import load
 

@@ -1,8 +1,0 @@
-"""Helpers that the tests of incidents share."""
-
-from tests.core.standbys import KEY
-from volstore.core.history.incidents import incidents_of
-
-
-def told(machine):
-    return list(incidents_of(machine.state, KEY, 0))[::-1]

@@ -1,5 +1,0 @@
-"""The plugin's tests use the node agent's world."""
-
-from tests.csi.world import world
-
-__all__ = ["world"]

@@ -1,0 +1,8 @@
+"""Helpers that the tests of incidents share."""
+
+from tests.registry.core.standbys import KEY
+from volstore.registry.core.history.incidents import incidents_of
+
+
+def told(machine):
+    return list(incidents_of(machine.state, KEY, 0))[::-1]

@@ -1,0 +1,1 @@
+from tests.registry.http.conftest import api, quiet_log  # noqa: F401

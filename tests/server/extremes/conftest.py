@@ -1,1 +1,0 @@
-from tests.http.conftest import api, quiet_log  # noqa: F401

@@ -1,1 +1,0 @@
-"""Where notifications go, and what they have said so far. `volstore/server/notify/` decides on them and sends them."""

@@ -1,1 +1,0 @@
-"""Carries a request from the socket to its endpoint, and the answer back. The endpoints are in `volstore.api`."""

@@ -1,0 +1,229 @@
+"""The one list of checks. Health, a volume's problems, the metrics and the notifications all get their problems here,
+so that they agree. docs/contributing/recipes.md has the recipe for a new kind of problem."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from volstore.registry.api.health import registry_backups
+from volstore.registry.api.health.early_mounts import of_early_mounts
+from volstore.registry.api.health.flapping import Flapping
+from volstore.registry.api.health.local_volumes import of_local_volumes
+from volstore.registry.api.health.lost_servers import of_lost_servers
+from volstore.registry.api.health.notifications import of_notifications
+from volstore.registry.api.health.server_hosts import with_too_few_servers
+from volstore.registry.api.health.versions import of_versions
+from volstore.registry.api.joining import renewal_problems
+from volstore.registry.api.operator import health as servers
+from volstore.registry.api.operator.cluster_admin import ServerStatus
+from volstore.registry.api.volumes import began_empty
+from volstore.registry.core.attachments import problems as mounts
+from volstore.registry.core.claims import problems as writers
+from volstore.registry.core.failover.problems import of_failover
+from volstore.registry.core.group_locks.problems import of_group_locks
+from volstore.registry.core.lifecycle import problems as operations
+from volstore.registry.core.nodes.clones import of_clones
+from volstore.registry.core.nodes.crashes import of_crashed_hosts
+from volstore.registry.core.nodes.own_disk import of_own_disks
+from volstore.registry.core.problem import KINDS, Problem
+from volstore.registry.core.refused.reading import of_refused_uses
+from volstore.registry.core.replicas import check_problems, room, sick_hosts, tunnel_problems
+from volstore.registry.core.replicas import problems as copies
+from volstore.registry.core.schedules.consistency import doubtful_schedules, of_inconsistent_schedules
+from volstore.registry.core.schedules.running import of_schedules
+from volstore.registry.core.standbys import automatic
+from volstore.registry.core.standbys import problems as services
+from volstore.registry.core.state import State
+from volstore.registry.core.usage import full_volumes
+from volstore.registry.core.usage.board import Board
+from volstore.registry.core.usage.problems import of_storages, of_volumes_storage
+from volstore.registry.core.usage.storage_board import StorageBoard
+from volstore.registry.core.usage.storages import Storage, storages
+from volstore.registry.core.volume_backups import notices as unsaved
+from volstore.registry.core.volume_backups import problems as backups
+from volstore.registry.core.volumes.rows import Key, Volume
+from volstore.registry.http.toolkit import ServerView
+
+
+@dataclass(frozen=True)
+class Seen:
+    """All that a check may look at."""
+
+    state: State
+    usage: Board
+    storage: StorageBoard
+    flapping: Flapping = field(default_factory=Flapping)
+    asked: ServerStatus | None = None
+    """This server's status. It is None, and there are no `reports`, if the question is about one volume."""
+    reports: Sequence[servers.Report] = ()
+    may_read: Callable[[str], bool] = lambda namespace: True
+    """Whether the reader may read the volumes of a namespace."""
+    members: Sequence[ServerView] = ()
+    """The servers of the cluster, also if the question is about one volume."""
+    now: int = field(default_factory=time.time_ns)
+    """The date, in nanoseconds since 1970."""
+    clock: float = field(default_factory=time.monotonic)
+    """The time on the clock of the two boards."""
+
+    @property
+    def servers(self) -> list[ServerStatus]:
+        return [report.status for report in self.reports if report.status is not None]
+
+    @property
+    def storages(self) -> list[Storage]:
+        return storages(self.storage, self.state, self.clock)
+
+
+class Check(NamedTuple):
+    """`of_cluster` finds all problems of some kinds. A volume's problems are those among them that carry its ID.
+
+    `of_cluster` must not read all volumes, nor all rows of a table that has a row for each volume. It reads the groups
+    of a `Sorting` instead (core/volumes/census.py).
+
+    Give `of_volume` too if that would be slow, or would miss entries that stand for several volumes. Its texts must
+    name no volume of another namespace, because the reader may not be allowed to see that.
+    """
+
+    of_cluster: Callable[[Seen], Iterable[Problem]]
+    of_volume: Callable[[Seen, Volume], Iterable[Problem]] | None = None
+    only_notices: bool = False
+    """Notifications skip such a check."""
+
+
+def _of_no_volume(seen: Seen, volume: Volume) -> Iterable[Problem]:
+    return ()
+
+
+def _key(volume: Volume) -> Key:
+    return volume.namespace, volume.id
+
+
+CHECKS = [
+    Check(lambda seen: servers.judge(seen.asked, seen.reports).problems if seen.asked else ()),
+    Check(lambda seen: of_lost_servers(seen.state, seen.asked), _of_no_volume),
+    Check(lambda seen: of_clones(seen.state, seen.now), _of_no_volume),
+    Check(lambda seen: writers.of_disks(seen.state), lambda seen, volume: writers.of_volume(seen.state, volume)),
+    Check(
+        lambda seen: sick_hosts.of_hosts(seen.state, seen.storages),
+        lambda seen, volume: sick_hosts.of_volume(seen.state, seen.storages, volume),
+    ),
+    Check(
+        lambda seen: of_storages(seen.state, seen.storages, seen.may_read),
+        lambda seen, volume: of_volumes_storage(seen.state, seen.storages, volume),
+    ),
+    Check(
+        lambda seen: mounts.of_nodes(seen.state, seen.now),
+        lambda seen, volume: mounts.of_volumes_nodes(seen.state, volume),
+    ),
+    Check(
+        lambda seen: copies.of_all(seen.state, seen.now),
+        lambda seen, volume: copies.of_one(seen.state, volume, seen.now),
+    ),
+    Check(
+        lambda seen: tunnel_problems.of_all(seen.state, seen.now),
+        lambda seen, volume: tunnel_problems.of_one(seen.state, volume, seen.now),
+    ),
+    Check(lambda seen: room.of_pools(seen.state), lambda seen, volume: ()),
+    Check(
+        lambda seen: check_problems.of_all(seen.state), lambda seen, volume: check_problems.of_one(seen.state, volume)
+    ),
+    Check(
+        lambda seen: mounts.of_plugins(seen.state), lambda seen, volume: mounts.of_volumes_plugin(seen.state, volume)
+    ),
+    Check(
+        lambda seen: mounts.of_mounts(seen.state, seen.now),
+        lambda seen, volume: mounts.of_volumes_mounts(seen.state, volume, seen.now),
+    ),
+    Check(
+        lambda seen: full_volumes.of_all(seen.state, seen.usage, seen.clock, seen.may_read),
+        lambda seen, volume: full_volumes.of_one(seen.state, seen.usage, seen.clock, volume),
+    ),
+    Check(lambda seen: operations.of_all(seen.state), lambda seen, volume: operations.of_one(seen.state, volume)),
+    Check(
+        lambda seen: of_schedules(seen.state, doubtful_schedules(seen.state)),
+        lambda seen, volume: of_schedules(seen.state, [seen.state.schedules.of(*_key(volume))]),
+    ),
+    Check(
+        lambda seen: of_inconsistent_schedules(seen.state, doubtful_schedules(seen.state)),
+        lambda seen, volume: of_inconsistent_schedules(seen.state, [seen.state.schedules.of(*_key(volume))]),
+    ),
+    Check(
+        lambda seen: backups.of_all(seen.state, seen.now),
+        lambda seen, volume: backups.of_one(seen.state, volume, seen.now),
+    ),
+    Check(lambda seen: mounts.of_hosts(seen.state), _of_no_volume),
+    Check(lambda seen: of_own_disks(seen.state), _of_no_volume),
+    Check(lambda seen: of_crashed_hosts(seen.state, seen.now), _of_no_volume, only_notices=True),
+    Check(lambda seen: of_group_locks(seen.state, seen.now), _of_no_volume),
+    Check(lambda seen: mounts.of_queues(seen.state), lambda seen, volume: mounts.of_queue(seen.state, _key(volume))),
+    Check(
+        lambda seen: services.of_services(seen.state, seen.now),
+        lambda seen, volume: services.of_service(seen.state, _key(volume), seen.now),
+    ),
+    Check(
+        lambda seen: automatic.of_automatic_volumes(seen.state, seen.now),
+        lambda seen, volume: automatic.of_some(seen.state, [_key(volume)], seen.now),
+    ),
+    Check(lambda seen: mounts.of_host_volumes(seen.state), _of_no_volume),
+    Check(lambda seen: of_failover(seen.state), _of_no_volume),
+    Check(lambda seen: of_refused_uses(seen.state)),
+    Check(lambda seen: seen.flapping.problems(seen.state)),
+    Check(lambda seen: of_versions(seen.state, seen.servers, seen.now), _of_no_volume),
+    Check(lambda seen: of_local_volumes(seen.state), _of_no_volume, only_notices=True),
+    Check(lambda seen: of_early_mounts(seen.state), _of_no_volume),
+    Check(lambda seen: renewal_problems(seen.state), _of_no_volume),
+    Check(lambda seen: of_notifications(seen.state, seen.servers)),
+    Check(
+        lambda seen: services.without_failover(seen.state, seen.state.standbys.queues()),
+        lambda seen, volume: services.without_failover(seen.state, [_key(volume)]),
+    ),
+    Check(
+        lambda seen: with_too_few_servers(seen.state, seen.state.standbys.queues(), seen.members),
+        lambda seen, volume: with_too_few_servers(seen.state, [_key(volume)], seen.members),
+    ),
+    Check(
+        lambda seen: unsaved.of_all(seen.state),
+        lambda seen, volume: unsaved.of_one(seen.state, volume),
+        only_notices=True,
+    ),
+    Check(
+        lambda seen: began_empty.of_services(seen.state),
+        lambda seen, volume: began_empty.of_volume(seen.state, volume, seen.now),
+    ),
+    Check(lambda seen: began_empty.notices(seen.state, seen.now), _of_no_volume, only_notices=True),
+    Check(lambda seen: registry_backups.withheld(seen.state, seen.servers), _of_no_volume),
+    Check(lambda seen: registry_backups.without_backup(seen.state, seen.servers), _of_no_volume, only_notices=True),
+]
+"""Causes come before their effects."""
+
+
+def of_cluster(seen: Seen) -> Iterator[Problem]:
+    """Yield all problems, and the notices of those namespaces that the reader may read."""
+    for check in CHECKS:
+        for problem in check.of_cluster(seen):
+            if is_detail(problem) or not problem.namespace or seen.may_read(problem.namespace):
+                yield problem
+
+
+def without_notices(seen: Seen) -> Iterator[Problem]:
+    for check in CHECKS:
+        if not check.only_notices:
+            yield from (problem for problem in check.of_cluster(seen) if not problem.is_notice)
+
+
+def of_volume(seen: Seen, volume: Volume) -> Iterator[Problem]:
+    """Yield the problems and notices that concern one volume."""
+    for check in CHECKS:
+        if check.of_volume is not None:
+            yield from check.of_volume(seen, volume)
+        else:
+            yield from (found for found in check.of_cluster(seen) if (found.namespace, found.volume_id) == _key(volume))
+
+
+def is_detail(problem: Problem) -> bool:
+    """Whether this belongs in the lists of release 0.4.0. Programs take an entry there for trouble, so of all notices
+    those lists have only that release's warnings."""
+    return not problem.is_notice or KINDS[problem.kind].is_warning

@@ -1,0 +1,70 @@
+"""Finds out whether the registry needs backups that it lacks, and whether anything holds its backups up."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from volstore.registry.api.operator.cluster_admin import ServerStatus
+from volstore.registry.backup.sealed import MAKE_A_KEY
+from volstore.registry.core.backups import pause
+from volstore.registry.core.lifecycle.disks import lives
+from volstore.registry.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
+from volstore.registry.core.state import State
+from volstore.registry.core.volume_backups import catalogue
+from volstore.registry.core.volumes.census import Sorting
+from volstore.registry.core.volumes.rows import Volume
+
+NO_REGISTRY_BACKUP = declare(
+    "no-registry-backup",
+    NOTICE,
+    "A volume has no backups of its own, and the servers know of no registry backup.",
+    "Save the registry, with the setting backup_to or with the unit volstore-backup.timer. If node agents mount your "
+    "volumes, you can back each volume up instead.",
+)
+NEEDS_KEY = declare(
+    "registry-backup-needs-key",
+    PROBLEM,
+    "A server with encrypted data has no key for registry backups, and so makes none.",
+    f"{MAKE_A_KEY}.",
+)
+BACKUPS_PAUSED = declare(
+    "backups-paused", PROBLEM, "A recovered or rebuilt cluster saves no backups until it is resumed.", IN_TEXT
+)
+
+
+def without_backup(state: State, servers: Sequence[ServerStatus]) -> Iterator[Problem]:
+    """A volume that has backups of its own comes back with its settings, and so needs no registry backup."""
+    if not servers or any(server.schedule or server.last_backup for server in servers):
+        return
+    if state.volume_backups.is_used:
+        key = next(iter(_UNSAVED.groups(state).get(True, ())), None)
+    else:
+        key = state.oldest_volume()
+    if key is not None:
+        text = f"the registry has no backup, and volume {label(key)} has none of its own"
+        yield Problem(NO_REGISTRY_BACKUP, text)
+
+
+def _is_saved(state: State, volume: Volume) -> bool:
+    """Whether the volume has backups, or is scheduled to get them. A restore's temporary volume needs none, and
+    a second name has those of its disk's main volume."""
+    tables = state.volume_backups
+    plan = tables.plan_of(volume.namespace, volume.id)
+    if (plan is not None and plan.every and not plan.error) or (volume.namespace, volume.id) in tables.scratch.rows:
+        return True
+    return lives.is_second_name(state, volume) or any(row.staying for row in catalogue.repositories_of(state, volume))
+
+
+_UNSAVED = Sorting(
+    lambda state, volume: not _is_saved(state, volume) or None, lambda state: state.volume_backups.is_used
+)
+
+
+def withheld(state: State, servers: Sequence[ServerStatus]) -> Iterator[Problem]:
+    """Yield the reasons for which the cluster makes no backups. The leader itself reports a place that it refuses."""
+    has_places = state.volume_backups.targets.rows or any(server.schedule for server in servers)
+    if has_places and (why := pause.why_no_backups(state)):
+        yield Problem(BACKUPS_PAUSED, why)
+    if names := sorted(server.name for server in servers if server.data_key and not server.backup_key):
+        text = f"no registry backup is made by {', '.join(names)}: the data is encrypted, and a backup wouldn't be"
+        yield Problem(NEEDS_KEY, text)

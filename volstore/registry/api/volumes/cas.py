@@ -1,0 +1,46 @@
+"""The parameter `cas` (compare-and-set), which keeps two writers of one volume from overwriting each other."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from volstore.registry.core.store.errors import ApiError
+from volstore.registry.core.volumes.cas import IfUnchanged, changed_refusal
+from volstore.registry.core.volumes.rows import Key
+from volstore.registry.http import toolkit as http
+
+CAS = http.Parameter(
+    "cas",
+    "The ModifyIndex with which you read the volume, or 0 if the volume must not exist. If the volume has changed "
+    "since, the answer is 409. For several volumes, give their indexes in their order, separated by commas.",
+    {"type": "string", "pattern": "^[0-9]+(,[0-9]+)*$"},
+)
+
+
+def read_at(call: http.Call, keys: Sequence[Key]) -> dict[Key, int]:
+    """Return the index that `cas` gives for each of the request's volumes, or nothing if there is no `cas`."""
+    if not call.query.given("cas"):
+        return {}
+    indexes = call.query.indexes_in("cas")
+    if len(indexes) != len(keys):
+        raise ApiError(
+            400, f"validation: cas needs one index for each volume: expected {len(keys)}, got {len(indexes)}"
+        )
+    return dict(zip(keys, indexes, strict=True))
+
+
+async def commit(
+    call: http.Call, write: Any, prepare: http.Prepare[Any], indexes: dict[Key, int]
+) -> http.Committed[Any]:
+    """Commit a register or a deregister, but only if its volumes still have these `indexes`."""
+    if not indexes:
+        return await http.commit(call, write, prepare)
+
+    async def prepare_write(call: http.Call, command: IfUnchanged) -> IfUnchanged:
+        # The applier decides. This first look only keeps an outdated request from cancelling a backup in `prepare`.
+        await http.unless(changed_refusal)(call, command)
+        prepared: Any = await prepare(call, command.write)
+        return IfUnchanged(prepared, indexes)
+
+    return await http.commit(call, IfUnchanged(write, indexes), prepare_write)

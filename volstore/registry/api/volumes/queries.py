@@ -1,0 +1,116 @@
+"""The two questions to the state: for one volume, and for a list of volumes. Both can wait for a change."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from volstore.registry.api.common.large_views import large_reply
+from volstore.registry.api.common.paging import NEXT, wanted
+from volstore.registry.api.history import not_found
+from volstore.registry.api.volumes import views
+from volstore.registry.api.volumes.lists import VOLUME, Page, VolumeLists
+from volstore.registry.api.volumes.watch import VolumeTopic
+from volstore.registry.core.acl.callers import sees_allocation
+from volstore.registry.core.state import State
+from volstore.registry.core.store.errors import ApiError
+from volstore.registry.core.volumes.queries import VolumeQuery
+from volstore.registry.core.volumes.rows import Key
+from volstore.registry.http import toolkit as http
+
+
+class ReadVolume(Struct, frozen=True):
+    namespace: str
+    id: str
+    call: http.Call
+
+    def topic(self, state: State) -> tuple[http.Topic, str]:
+        volume = state.volume(self.namespace, self.id)
+        return VolumeTopic(self.namespace, self.id), "" if volume is None else volume.plugin_id
+
+    def moved_since(self, state: State, index: int) -> bool:
+        key = self.namespace, self.id
+        return state.volume_moved_since(*key, index) or state.attachments.moved_since(*key, index)
+
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
+        volume = state.volume(self.namespace, self.id)
+        if volume is None:
+            raise http.NotFound(not_found(state, self.namespace, self.id))
+        rights = self.call.caller.rights(state)
+        json = self.call.service.caches.of(views.VolumeRenderer).view(state, volume, rights)
+        if json is None:
+            begin = partial(views.crowded_view, state, volume, partial(sees_allocation, state, rights))
+            return await large_reply(self.call, state, VolumeTopic(self.namespace, self.id), begin, self.moved_since)
+        return http.Reply(
+            json=http.Json(views.with_attachments(state, volume, json) if state.attachments.rows.rows else json)
+        )
+
+
+class ListVolumes(Struct, frozen=True):
+    lists: VolumeLists
+    page: Page
+    caller: http.HttpCaller
+
+    def topic(self, state: State) -> tuple[http.Topic, str]:
+        return self.page.query, ""
+
+    def moved_since(self, state: State, index: int) -> bool:
+        return state.volumes_moved_since(self.page.query, index)
+
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
+        page = self.page
+        if page.since and self.caller.rights_moved_since(state, page.since):
+            raise ApiError(410, f"your rights may have changed after index {page.since}: read the whole list again")
+        if page.query.namespace is None or page.filter:
+            acl = self.caller.rights(state).acl
+            if page.query.namespace is None:
+                page = replace(page, visible=http.visible_namespaces(state, acl, http.LIST_VOLUMES))
+            if page.filter:
+                page = replace(page, readable=http.visible_namespaces(state, acl, http.READ_VOLUME))
+        listed = await self.lists.page(state, page)
+        headers = {NEXT: listed.next_token} if listed.next_token else {}
+        return http.Reply(json=listed.json, headers=headers)
+
+
+def list_query(call: http.Call) -> http.Query | http.Reply:
+    """Turn the parameters of a list into its query. Raises ApiError 400."""
+    query = call.query
+    namespace, kind = query.namespace, query.text("type")
+    since = _since(call) if query.flag("changes") else 0
+    if kind not in ("", "csi"):
+        call.remarks.append(f'there are no volumes of type "{http.printable(kind, 64)}": the types are csi and host')
+    if query.given("node_pool"):
+        raise ApiError(400, "validation: node_pool is of host volumes: ask with type=host")
+    want = wanted(query, VOLUME)
+    if kind != "csi":
+        return http.Reply(json=http.Json(b"[]"))
+    filters = VolumeQuery(
+        namespace=None if namespace == "*" else namespace,
+        prefix=query.text("prefix"),
+        plugin_id=query.text("plugin_id"),
+        node_id=query.text("node_id"),
+    )
+    page = Page(filters, _start(want.token) if want.token else None, want.size, want.reverse, want.filter, since=since)
+    return ListVolumes(call.service.caches.of(VolumeLists), page, call.caller)
+
+
+def _since(call: http.Call) -> int:
+    """Return the index after which the caller wants the changes. Raises ApiError for parameters that can't be combined
+    with `changes`."""
+    query = call.query
+    if query.text("type") != "csi":
+        raise ApiError(400, "validation: changes are of CSI volumes: ask with type=csi")
+    if not query.index:
+        raise ApiError(400, "validation: changes=true takes index=N, the X-Nomad-Index of the list that you have")
+    if query.per_page or query.text("next_token") or query.reverse:
+        raise ApiError(400, "validation: changes come whole: leave out per_page, next_token and reverse")
+    return query.index
+
+
+def _start(token: str) -> Key:
+    """Parse a page's token, which is `NAMESPACE.ID`. The first dot separates the two, because a namespace's name has
+    none."""
+    namespace, _, id = token.partition(".")
+    return namespace, id

@@ -1,0 +1,58 @@
+"""After a restore or a recovery, nothing is destroyed until a person resumes failover.
+
+A restore brings back old settings, such as a schedule that keeps fewer snapshots, and it often follows a mistake that
+isn't yet understood. So schedules don't prune, the bin doesn't expire, and clean-ups wait. Snapshots are still taken,
+and a delete that somebody asks for after the restore is carried out. at_stake.py lists what waits.
+
+A cluster that was recovered, or restored from another cluster's backup, may be a rehearsal beside the original, and has
+the original's backup targets. So during its pause, such a cluster also saves no backups of volumes or of the registry.
+"""
+
+from __future__ import annotations
+
+from volstore.protocol.backup_jobs import PRUNE
+from volstore.registry.core.backups.rows import CopysPause, RestorePause
+from volstore.registry.core.lifecycle.rows import CLEAN_UP, DELETE, DELETE_SNAPSHOT, VolumeOperation
+from volstore.registry.core.state import State
+from volstore.registry.core.store import levels
+
+RESTORED, RECOVERED = "a backup was restored", "the cluster was recovered"
+WAITS = "it waits for volstore operator failover resume"
+
+
+def begin(state: State, why: str, *, is_copy: bool = False) -> None:
+    """`is_copy` says that the state has just been taken from another cluster. A further restore doesn't undo that."""
+    if state.has(levels.COPIES_ONLY_READ) and (is_copy or only_reads(state)):
+        state.restore_pauses.put(CopysPause(state.index, why, is_copy=True))
+    else:
+        state.restore_pauses.put(RestorePause(state.index, why))
+
+
+def only_reads(state: State) -> bool:
+    """Whether the cluster must write nothing to backup targets, and to the place of its registry backups."""
+    return isinstance(state.restore_pauses.get(""), CopysPause)
+
+
+def why_no_backups(state: State) -> str:
+    """Return why `only_reads` is true, with the cure, or "" if it isn't. Stored refusals have this text."""
+    if not only_reads(state):
+        return ""
+    return (
+        f"{reason(state)}, and the original cluster may still run, so no backup is saved or deleted here: once the "
+        "original is gone for good, run volstore operator failover resume"
+    )
+
+
+def reason(state: State) -> str:
+    """Return why nothing is destroyed unasked, or "" if there is no such pause."""
+    pause = state.restore_pauses.get("")
+    return pause.why if pause is not None else ""
+
+
+def holds(state: State, operation: VolumeOperation) -> bool:
+    """Whether the operation may make no call until the pause ends."""
+    pause = state.restore_pauses.get("")
+    if pause is None:
+        return False
+    is_older_delete = operation.kind in (DELETE, DELETE_SNAPSHOT, PRUNE) and operation.create_index <= pause.index
+    return is_older_delete or operation.kind == CLEAN_UP

@@ -1,0 +1,283 @@
+"""The way of one request, from aiohttp's parser to its answer. `Exchange._reply` lists the steps."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import time
+from contextlib import nullcontext
+from dataclasses import dataclass
+from itertools import count
+from typing import cast
+
+import structlog
+from aiohttp import web
+from msgspec.structs import replace
+
+from volstore.common.text import join_address
+from volstore.protocol.boots import BOOT_HEADER
+from volstore.protocol.probes import READY, SOCKET_HEADER
+from volstore.registry.core.store.errors import ApiError
+from volstore.registry.http.auth.audit import NOT_AUDITED, AuditedRequest, AuditLog
+from volstore.registry.http.auth.authorize import never_as_gone, text_of
+from volstore.registry.http.auth.caller import HttpCaller, KnownTokens, secret_of
+from volstore.registry.http.auth.csrf import BOOTSTRAP, refuse_strangers, shared_with
+from volstore.registry.http.auth.rights import nothing
+from volstore.registry.http.json.parameters import Parameters
+from volstore.registry.http.json.reader import PIECE_BYTES, is_small_batch, read_batch
+from volstore.registry.http.json.replies import Reply, refusal
+from volstore.registry.http.json.unknown import LENIENCE
+from volstore.registry.http.limits.capacity import Bodies, Outgoing, Share, client_of
+from volstore.registry.http.limits.rate import Rate
+from volstore.registry.http.limits.table import HEALTH, LARGE_INPUT, LIGHT_BODY, LIGHT_QUERY, SMALL_INPUT
+from volstore.registry.http.server.call import NO_ORIGIN, Call, Service
+from volstore.registry.http.server.declaration import Endpoint, Read, Write, is_noted
+from volstore.registry.http.server.ignored import Ignored
+from volstore.registry.http.server.pipeline import Pipeline
+from volstore.registry.http.server.request_metrics import RequestFigures
+from volstore.registry.http.server.router import Route, Router
+from volstore.registry.http.wire import request as parts
+from volstore.registry.http.wire.answers import encode, indent, respond
+from volstore.registry.http.wire.connection import Connection
+
+_log = structlog.get_logger("volstore.http")
+
+_SANE_REQUEST_ID = re.compile(r"[A-Za-z0-9._:/+=@-]{1,128}")
+_RUN, _numbers = os.urandom(6).hex(), count(1)
+"""A request's ID has two parts: a random part for this process, and a counter."""
+_BACKUP_DEADLINE = 600.0
+"""The seconds in which the body of a registry backup must arrive."""
+
+
+@dataclass(frozen=True, slots=True)
+class Stages:
+    """The parts of a server that each request passes, and that endpoints don't see."""
+
+    router: Router
+    tokens: KnownTokens
+    rate: Rate
+    bodies: Bodies
+    pipeline: Pipeline
+    outgoing: Outgoing
+    figures: RequestFigures
+    log: structlog.typing.FilteringBoundLogger
+
+
+class Exchange:
+    """One request and its answer. A request keeps the settings with which it began."""
+
+    def __init__(self, request: web.BaseRequest, service: Service, stages: Stages, audit: AuditLog | None) -> None:
+        self._request, self._service, self._stages = request, service, stages
+        self._target = parts.target_of(request)
+        self._path, _, self._raw_query = self._target.partition("?")
+        given, origin = request.headers.get("X-Request-Id", ""), request.headers.get("Origin")
+        self._has_given_id = bool(given and _SANE_REQUEST_ID.fullmatch(given))
+        self._id = given if self._has_given_id else f"{_RUN}-{next(_numbers)}"
+        self._cors_headers = shared_with(origin, service.registry.cluster(), service.settings.names) if origin else None
+        self._audited = NOT_AUDITED
+        if audit is not None:
+            self._audited = AuditedRequest(audit, self._id, request.method, request.remote or "")
+        self._route: Route | None = None
+        self._share: Share | None = None
+        """The place of the request's body in the memory of all bodies."""
+
+    async def serve(self) -> web.StreamResponse:
+        """Answer the request. Internal errors are described only in the log."""
+        request, stages, started = self._request, self._stages, time.perf_counter()
+        try:
+            reply = await self._reply()
+        except ApiError as error:
+            reply = self._refusal(error)
+            self._audited.ended(reply, error)
+        except asyncio.CancelledError, ConnectionError:
+            self._audited.left()
+            _log.debug("http_client_left", method=request.method, path=self._path, request_id=self._id)
+            raise
+        except Exception:
+            _log.exception("http_request_failed", method=request.method, path=self._path, request_id=self._id)
+            text = f"internal error; the log of this server tells more under request id {self._id}"
+            reply = Reply(status=500, text=text, headers={"X-Request-Id": self._id})
+            self._audited.ended(reply, None)
+        else:
+            self._audited.ended(reply, None)
+        self._complete(reply)
+        accepted = request.headers.get("Accept-Encoding", "")
+        headers, body = await encode(reply, accepted, self._service.settings.gzip_from)
+        self._count(reply.status, time.perf_counter() - started)
+        return await respond(request, reply, headers, body, stages.outgoing)
+
+    async def _reply(self) -> Reply:
+        """Take the request to its endpoint. Each step raises ApiError to refuse the request."""
+        request, pipeline = self._request, self._stages.pipeline
+        secret = await self._check_head()
+        route, ids = self._stages.router.find(self._path)
+        self._route = route
+        if request.method == "OPTIONS":
+            return Reply(status=204, headers={"Allow": ", ".join(route.allow)})
+        endpoint = route.endpoint(request.method)
+        query, ignored = self._read_query(route, ids, endpoint)
+        call = self._begin_call(endpoint, query, ids, self._identify(secret, endpoint))
+        limit = endpoint.body_limit(self._service.settings.max_body_bytes)
+        has_body = limit > 0 or request.body_exists
+        if call.caller.restricted and (has_body or not isinstance(endpoint, Read)):
+            await pipeline.admit(endpoint, call)
+        try:
+            if has_body:
+                call = await self._with_body(call, endpoint, ignored, limit)
+            if endpoint.takes_key:
+                call = await self._with_conditions(call)
+            if self._must_wait_for_slice(call, endpoint):
+                await call.wait_for_slice()
+            reply = await pipeline.run(endpoint, call)
+        finally:
+            if self._share is not None:
+                self._share.give_back()
+        ignored.warn(reply, call.remarks)
+        if reply.json is not None and query.pretty:
+            await self._indent(reply, call, endpoint)
+        return reply
+
+    # The steps before the endpoint, in their order.
+
+    async def _check_head(self) -> str:
+        """Check the head's size, and refuse requests from foreign web pages. Returns the secret of the token."""
+        request, service, settings = self._request, self._service, self._service.settings
+        header_bytes = parts.size_of_headers(request)
+        if self._may_crowd(header_bytes) and service.scheduler.is_used_up():
+            await service.scheduler.work.wait(f"address {client_of(request.remote or '')}")
+        parts.check_head(request, header_bytes, settings)
+        secret = secret_of(request.headers) if settings.acl_enabled else ""
+        if not self._cors_headers and (not secret or self._path == BOOTSTRAP):
+            access = service.registry.state.access if settings.acl_enabled else None
+            refuse_strangers(request.headers, settings.names, self._path, access)
+        return secret
+
+    def _may_crowd(self, header_bytes: int) -> bool:
+        """Whether a busy server lets the request wait even before it looks for the caller and the endpoint.
+
+        Blocking queries arrive by the thousand, because their clients ask again after a change has woken them all. With
+        access control, strangers also mustn't hold the server up with long heads or many pipelined requests.
+        """
+        target = self._target
+        if "index=" in target:
+            return True
+        connection = cast(Connection, self._request.protocol)
+        return self._service.settings.acl_enabled and (
+            len(target) > LIGHT_QUERY
+            or ((header_bytes > SMALL_INPUT or connection.has_pipelined_input) and not target.startswith(HEALTH))
+        )
+
+    def _read_query(self, route: Route, ids: tuple[str, ...], endpoint: Endpoint) -> tuple[Parameters, Ignored]:
+        """Parse the query, and refuse parameters and conditions that can be neither obeyed nor ignored."""
+        method, query = self._request.method, Parameters(self._raw_query)
+        ignored = Ignored(endpoint, method, route.path, ids, query)
+        if self._raw_query and not endpoint.any_query and (unknown := query.keep(endpoint.known)):
+            ignored.parameters(unknown)
+        if method not in ("GET", "HEAD") and not isinstance(endpoint, Read):
+            parts.refuse_if_match(self._request)
+        if self._raw_query and query.text("region") not in ("", region := self._service.settings.region):
+            raise ApiError(400, f"No path to region: validation: the one region of this cluster is {region}")
+        return query, ignored
+
+    def _identify(self, secret: str, endpoint: Endpoint) -> HttpCaller:
+        """Find out who asks, and count the request against that caller's rate."""
+        registry, restricted = self._service.registry, self._service.settings.acl_enabled
+        address, tokens = self._request.remote or "", self._stages.tokens
+        caller = HttpCaller(secret, address, restricted=restricted, clock=registry.log_now, tokens=tokens)
+        if secret and endpoint.need is nothing and isinstance(endpoint, Write):
+            caller.drop_if_unknown(registry.state)
+        if restricted and not self._path.startswith(HEALTH):
+            self._stages.rate.take(caller.name(registry.state))
+        return caller
+
+    def _begin_call(self, endpoint: Endpoint, query: Parameters, ids: tuple[str, ...], caller: HttpCaller) -> Call:
+        """Make the call for the endpoint, still without a body, and tell the audit log of it."""
+        if self._audited is not NOT_AUDITED:
+            self._audited.begins(endpoint.name, caller, ids, query, always=is_noted(endpoint, self._request.method))
+        has_origin = endpoint.takes_secrets or not isinstance(endpoint, (Read, Write))
+        origin = parts.origin_of(self._request, self._path, self._raw_query) if has_origin else NO_ORIGIN
+        boot = self._request.headers.get(BOOT_HEADER, "")
+        return Call(self._service, query, ids, b"", origin, caller, audited=self._audited, boot=boot)
+
+    async def _with_body(self, call: Call, endpoint: Endpoint, ignored: Ignored, limit: int) -> Call:
+        """Receive the body, and parse a large one in slices. `limit` is 0 if the endpoint takes no body."""
+        request, service = self._request, self._service
+        # Few callers may send a backup, and a backup is larger than all other bodies together.
+        is_backup = endpoint.largest_body > PIECE_BYTES
+        # The limit on connections bounds the memory of light bodies.
+        is_light = (length := request.content_length) is not None and length <= LIGHT_BODY
+        if not (is_backup or is_light):
+            self._share = self._stages.bodies.share(call.caller.name(service.registry.state))
+        most = limit or min(service.settings.max_body_bytes, PIECE_BYTES)
+        seconds = _BACKUP_DEADLINE if is_backup else service.settings.body_deadline
+        body = await parts.receive_body(request, most, seconds, self._share)
+        if not limit:
+            if len(body) > LIGHT_BODY:
+                await call.wait_for_slice()
+            ignored.body(body)
+            return call
+        if body:
+            LENIENCE.set(ignored)  # Each request has its own task, and so its own context.
+        if endpoint.batch is not None and not is_small_batch(body, endpoint.batch):
+            cuts: list[int] = []
+            may_cut = endpoint.in_pieces and not call.takes_turns()
+            batch = await service.scheduler.parse(read_batch(body, endpoint.batch, cuts if may_cut else None))
+            return replace(call, body=body, batch=batch, cuts=cuts)
+        if endpoint.stepwise is not None and len(body) >= LARGE_INPUT:
+            return replace(call, body=body, batch=(await service.scheduler.parse(endpoint.stepwise(body)),))
+        return replace(call, body=body)
+
+    async def _with_conditions(self, call: Call) -> Call:
+        """Add the Idempotency-Key and the `If-None-Match: *` of a write."""
+        if keys := parts.idempotency_keys(self._request, call.query):
+            key = await parts.idempotency_of(keys, self._request, self._path, self._raw_query, call.body)
+            call = replace(call, idempotency=key)
+        return replace(call, only_if_absent=True) if parts.wants_absence(self._request) else call
+
+    def _must_wait_for_slice(self, call: Call, endpoint: Endpoint) -> bool:
+        """Whether the request must wait for the scheduler before its endpoint begins.
+
+        A light request waits only in a crowd. A cheap read waits after its barrier instead, and a write has its
+        caller's lane.
+        """
+        if len(call.body) > LIGHT_BODY or len(self._raw_query) > LIGHT_QUERY:
+            return True
+        if (isinstance(endpoint, Read) and not endpoint.is_costly) or self._path.startswith(HEALTH):
+            return False
+        return call.takes_turns() and call.is_in_a_crowd(queues=not isinstance(endpoint, Write))
+
+    # The steps after the endpoint.
+
+    async def _indent(self, reply: Reply, call: Call, endpoint: Endpoint) -> None:
+        # The answer to a write is short, and must not be refused: the write is done.
+        is_read = isinstance(endpoint, Read) or self._request.method in ("GET", "HEAD")
+        with call.in_slices() if is_read else nullcontext():
+            await indent(reply)
+
+    def _refusal(self, error: ApiError) -> Reply:
+        if error.status == 403 and self._route is not None:
+            error.text = text_of(error, self._route.endpoint(self._request.method), Parameters(self._raw_query))
+        reply = refusal(error)
+        # Some error texts have several lines, but a request that is quoted in one must not add any.
+        if "%0a" in self._target.lower():
+            reply.text = reply.text.replace("\n", "\\n")
+        return reply
+
+    def _complete(self, reply: Reply) -> None:
+        """Apply the rules for all answers, whether they are refusals or not."""
+        is_error = reply.text and reply.status != 404
+        if is_error and self._request.method == "GET" and self._path.startswith("/v1/volume/csi/"):
+            reply.text = never_as_gone(reply.text)
+        if self._has_given_id:
+            reply.headers = {**reply.headers, "X-Request-Id": self._id}
+        if self._path == READY and (own := self._request.get_extra_info("sockname")):
+            reply.headers = {**reply.headers, SOCKET_HEADER: join_address(own[0].removeprefix("::ffff:"), own[1])}
+        if self._cors_headers:
+            reply.headers = {**reply.headers, **self._cors_headers}
+
+    def _count(self, status: int, seconds: float) -> None:
+        """Note the answer in the metrics and in the log."""
+        stages, method, ms = self._stages, self._request.method, int(seconds * 1e6) / 1000
+        stages.figures.answered(self._route, method, status, seconds)
+        stages.log.debug("http_request", method=method, path=self._path, status=status, ms=ms, request_id=self._id)

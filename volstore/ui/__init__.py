@@ -1,1 +1,0 @@
-"""The web console: static files, written by hand and served as they are (`volstore/api/console.py`)."""
