@@ -12,7 +12,7 @@ from statistics import mean
 
 import pytest
 
-ENTERS_ABOVE, LEAVES_BELOW = 0.1, 0.035
+ENTERS_ABOVE, LEAVES_BELOW = 0.04, 0.015
 """Seconds. A function between the two stays where it is, so that noise or another machine changes few lines."""
 SHARE_OF_FIXTURE = 0.1
 """Each user of a shared fixture bears this much of the set-up. If the first bore it all, the rest would look cheap."""
