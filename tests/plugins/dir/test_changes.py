@@ -1,6 +1,7 @@
 """Each copy of the directory plugin shows one moment, or is marked. Nothing is left out of a copy in silence."""
 
 import asyncio
+import errno
 import mmap
 import os
 import subprocess
@@ -226,6 +227,18 @@ async def test_a_directory_that_becomes_a_link_during_the_copy_brings_in_nothing
     monkeypatch.setattr(copying, "RETRY_SECONDS", 0)
     copy, is_marked = await folder.snapshot()
     assert (list(copy.iterdir()), is_marked) == ([], True)
+
+
+@needs_root
+@pytest.mark.parametrize("code", [errno.ENOSYS, errno.EINVAL], ids=["before 5.12", "before 5.14"])
+async def test_a_kernel_that_cant_forbid_links_makes_no_copy(tmp_path, monkeypatch, code):
+    def old_kernel(tree):
+        raise OSError(code, os.strerror(code))
+
+    monkeypatch.setattr(copying.syscalls, "forbid_links", old_kernel)
+    runs = during_copies(monkeypatch, lambda: None)
+    assert "needs Linux 5.14" in str(await refusal_of(Folder(tmp_path).snapshot()))
+    assert runs == []
 
 
 async def test_a_volume_that_is_a_file_system_of_its_own_is_copied_with_its_files(tmp_path):

@@ -105,7 +105,8 @@ def _without_links(source: Path, target: Path) -> Iterator[_Paths | None]:
     """Yield paths in a private mount that follows no symbolic link, and shows no other mounts. cp opens each file by
     its whole path, so it would copy files of the host if a service replaced a directory with a link meanwhile.
 
-    Yields None for a block volume, which has no directories, and if the kernel is too old or the plugin isn't root.
+    Yields None for a block volume, which has no directories, and if the plugin may not mount, as without root. Raises
+    Refusal if the kernel is too old.
     """
     table = mountinfo.read()
     # Before Linux 5.18, files share their blocks only within one mount, so that mount should show the target too.
@@ -120,7 +121,10 @@ def _without_links(source: Path, target: Path) -> Iterator[_Paths | None]:
                 shown_target = f"/proc/self/fd/{tree}/{target.relative_to(top)}" if is_beside else str(target)
                 paths = _Paths(f"/proc/self/fd/{tree}/{source.relative_to(top)}", shown_target, (tree,))
         except OSError as error:
-            if error.errno not in (errno.EPERM, errno.ENOSYS, errno.EINVAL):
+            if error.errno in (errno.ENOSYS, errno.EINVAL):
+                why = "without it, a link could bring files of the host into the copy"
+                raise Refusal("FAILED_PRECONDITION", f"a copy of a directory needs Linux 5.14: {why}") from error
+            if error.errno != errno.EPERM:
                 raise
         yield paths
 
