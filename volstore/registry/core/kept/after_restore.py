@@ -51,9 +51,11 @@ def of_later_owners(state: State, backup: State) -> set[str]:
     again. Their disks and secrets may be other people's."""
     if not state.has(levels.RESTORES_SPARE_NEW_TENANTS):
         return set()
+    homeless = (row for row in state.kept if state.namespace(row.namespace) is None)
+    if state.tombstones.floor > backup.index:  # A first delete may be forgotten, so any newer volume may be theirs.
+        return {row.id for row in homeless if row.volume.create_index > backup.index}
     # The newest tombstone comes first, so each namespace ends up with its earliest.
     deleted = {row.id: row.index for row in state.tombstones.since(backup.index) if row.kind == tombstones.NAMESPACE}
-    homeless = (row for row in state.kept if state.namespace(row.namespace) is None)
     return {row.id for row in homeless if row.volume.create_index > deleted.get(row.namespace, state.index)}
 
 
