@@ -269,8 +269,9 @@ def restore(client: SyncClient, file: str, dry_run: bool, yes: bool, **said: boo
             "volstore acl bootstrap"
         )
     complain(
-        "Failover, pruning, the bin's expiry and clean-ups are paused. In a new cluster, so are backups. See what "
-        "would be destroyed with `volstore operator failover status`, then run `volstore operator failover resume`."
+        "Failover, pruning, the bin's expiry and clean-ups are paused. In a new cluster, so are backups, and the "
+        "claims of schedulers and programs: stop whatever has claimed a volume since the backup. See what would be "
+        "destroyed with `volstore operator failover status`, then run `volstore operator failover resume`."
     )
 
 

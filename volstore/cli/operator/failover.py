@@ -44,8 +44,9 @@ def resume(client: SyncClient, yes: bool) -> None:
     After a restore, this also lets schedules prune, the bin expire and clean-ups run. The command first lists what they
     will destroy, and asks if there is any such thing.
 
-    A cluster that was recovered, or restored from another cluster's backup, also begins to save backups. So resume it
-    only if the original cluster is gone for good.
+    A cluster that was recovered, or restored from another cluster's backup, also begins to save backups, and to give
+    claims to schedulers and programs. So resume it only if the original cluster is gone for good, and if nothing uses
+    a volume under a claim that the cluster has lost.
 
     This also lifts the limit on fences in a row for those so far, and ends the time to boot after a cold start.
     """

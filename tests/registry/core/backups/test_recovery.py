@@ -28,6 +28,7 @@ from volstore.registry.core.backups.commands import (
 from volstore.registry.core.cluster_commands import AdvanceTime
 from volstore.registry.core.codec import decode
 from volstore.registry.core.commands import Command
+from volstore.registry.core.failover.commands import PauseFailover
 from volstore.registry.core.namespaces.commands import PutNamespace
 from volstore.registry.core.nodes.commands import ReportNode
 from volstore.registry.core.store.levels import LEVEL
@@ -224,5 +225,9 @@ def test_without_agents_the_index_leaps_after_a_recovery_from_level_9_on(level, 
     assert machine.restored().state.unbroken_since == machine.state.index
 
 
-def test_a_registry_without_agents_has_no_problem_after_a_loss(lose: Lose) -> None:
-    assert not list(of_registry(lose(Machine().measured()).state, NO_CLOCK))
+def test_a_registry_without_agents_needs_only_a_resume_after_a_loss(lose: Lose) -> None:
+    machine = lose(Machine().measured())
+    (problem,) = of_registry(machine.state, NO_CLOCK)
+    assert problem.text.endswith("run volstore operator failover resume")
+    machine.done(PauseFailover(False))
+    assert not list(of_registry(machine.state, NO_CLOCK))

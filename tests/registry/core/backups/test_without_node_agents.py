@@ -12,9 +12,12 @@ from volstore.registry.core.acl.methods import PutAuthMethod, PutBindingRule
 from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.acl.rows import MethodConfig
 from volstore.registry.core.backups import pause
-from volstore.registry.core.backups.commands import RestoreBackup
+from volstore.registry.core.backups.commands import NoteRecovery, RestoreBackup
 from volstore.registry.core.claims.allocation_commands import PutAllocations
+from volstore.registry.core.claims.named import ClaimByName
 from volstore.registry.core.claims.rows import WRITE
+from volstore.registry.core.failover.commands import PauseFailover
+from volstore.registry.core.failover.problems import of_failover
 from volstore.registry.core.kept import making_room
 from volstore.registry.core.kept.commands import RestoreVolume
 from volstore.registry.core.lifecycle.disks.lives import in_remade_namespace
@@ -80,10 +83,39 @@ def test_another_clusters_backup_adds_its_claims_to_the_present_ones(registered)
     assert writes(new, "logs", "n1")
     stage(new, backup_of(lost))
     new.done(RestoreBackup("r", foreign=True, hosts_checked=True))
-    assert (writes(new, "db", "n2"), writes(new, "logs", "n2")) == (False, False)
     assert new.restored().fsm.digest() == new.fsm.digest()
     restore(new, backup_of(new))
     assert pause.only_reads(new.restored().state)
+    new.done(PauseFailover(False))
+    assert (writes(new, "db", "n2"), writes(new, "logs", "n2")) == (False, False)
+
+
+@pytest.mark.parametrize("way", ["restored", "recovered"])
+def test_a_cluster_that_may_lack_claims_gives_no_new_claims_until_it_is_resumed(way):
+    lost = registry("db", "named", "logs")
+    assert writes(lost, "logs", "n1")
+    new = Machine() if way == "restored" else lost.restored()
+    if way == "restored":
+        stage(new, backup_of(lost))
+        new.done(RestoreBackup("r", foreign=True))
+    else:
+        new.done(NoteRecovery())
+    assert writes(lost, "db", "n1")  # The new cluster never learns of this claim.
+
+    by_name = ClaimByName("default", "named", "program", WRITE)
+    assert (writes(new, "db", "n2"), writes(new, "logs", "n1")) == (False, True)
+    (problem,) = of_failover(new.state)
+    assert problem.text.endswith("volstore operator failover resume")
+    refused = new.do(by_name)
+    assert (refused.status, refused.text) == (409, f"unschedulable: {problem.text}")
+    new.done(PauseFailover(False))
+    assert (writes(new, "db", "n2"), new.do(by_name).status, list(of_failover(new.state))) == (True, 200, [])
+
+
+def test_a_restore_into_the_same_cluster_holds_no_claim_up():
+    machine = registry("db")
+    restore(machine, backup_of(machine))
+    assert (writes(machine, "db", "n1"), list(of_failover(machine.state))) == (True, [])
 
 
 def test_a_volume_that_a_restore_removes_is_in_the_bin_with_its_secrets():
@@ -230,8 +262,11 @@ def test_a_namespace_that_was_deleted_once_comes_back_for_its_own_tokens(is_reme
     assert keys_after(machine, backup) == {"db": "former"}
 
 
+@pytest.mark.parametrize("is_remembered", [True, False])
 @pytest.mark.parametrize("keep_access", [True, False])
-def test_the_former_tenant_gets_nothing_of_a_later_namespace_that_is_gone(keep_access):
+def test_the_former_tenant_gets_nothing_of_a_later_namespace_that_is_gone(keep_access, is_remembered, monkeypatch):
+    if not is_remembered:
+        monkeypatch.setattr(tombstones, "KEPT", 1)
     machine, backup = with_new_tenant()
     for id in ("db", "own"):
         machine.done(RegisterVolumes([volume(id, namespace="team", external_id=f"new-{id}", secrets={"key": "new"})]))

@@ -167,10 +167,10 @@ def test_a_register_leaves_the_mode_in_which_a_volume_is_used():
 @pytest.mark.parametrize("sweep", [SweepClaims, SweepClaimsOfGoneAllocations])
 @pytest.mark.parametrize("status", ["running", "lost"])
 @pytest.mark.parametrize("node_id", ["n1", "gone"])
-def test_a_sweep_frees_a_known_allocations_claim_only_if_it_has_ended_and_its_node_is_gone(sweep, status, node_id):
+def test_a_sweep_frees_no_claim_of_an_allocation_that_may_still_run(sweep, status, node_id):
     machine = open_to(WRITER)
     machine.done(PutAllocationsAnywhere((allocation("x", node_id=node_id),)))
     assert take(machine, "x") == ""
     machine.done(PutAllocationsAnywhere((allocation("x", node_id=node_id, client_status=status),)))
     machine.done(sweep(tuple(ClaimKey("default", id, "x", node_id) for id in ("none", "v"))))
-    assert bool(machine.volume("v").in_use) == ((status, node_id) != ("lost", "gone"))
+    assert machine.volume("v").in_use

@@ -41,25 +41,26 @@ def test_a_client_that_died_halfway_through_unmounting_does_not_hold_the_volume_
     assert can_go_on(machine)
 
 
-def test_claims_of_a_garbage_collected_node_are_freed() -> None:
+def test_the_claims_of_a_node_that_is_down_for_a_day_wait_for_its_removal_by_hand() -> None:
     machine = written()
     machine.done(SetNodeStatus("n1", "down"))
     machine.done(PutAllocationsAnywhere((allocation("a1", client_status="lost"),)))
     machine.measured().pass_(86_460)
     for command in abandoned(machine.state, 86_400, 10):
         machine.done(command)
-    assert machine.state.node("n1") is None
+    assert not can_go_on(machine)
+    machine.done(DeleteNode("n1"))
     assert can_go_on(machine)
 
 
-def test_an_allocation_lost_after_its_node_was_removed_does_not_hold_the_volume() -> None:
+def test_an_allocation_lost_after_its_node_was_removed_can_be_detached() -> None:
     machine = written()
     machine.done(claim_volume("default", "v", "a1", RELEASE, 3))
     machine.done(DeleteNode("n1"))
     machine.done(claim_volume("default", "v", "a1", WRITE))  # its agent came back for a moment
     machine.done(PutAllocationsAnywhere((allocation("a1", client_status="lost"),)))
-    for command in abandoned(machine.state, 86_400, 10):
-        machine.done(command)
+    assert abandoned(machine.state, 86_400, 10) == []
+    machine.done(DetachVolume("default", "v", "n1"))
     assert can_go_on(machine)
 
 

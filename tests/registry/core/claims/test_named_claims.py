@@ -20,6 +20,7 @@ from volstore.registry.core.claims.holders import claims
 from volstore.registry.core.claims.named import ClaimByName, ReleaseByName, number_in
 from volstore.registry.core.claims.rows import READ, READY_TO_FREE, WRITE
 from volstore.registry.core.commands import quota_refusal
+from volstore.registry.core.failover.commands import PauseFailover
 from volstore.registry.core.lifecycle.commands import DeleteVolume
 from volstore.registry.core.nodes.commands import DeleteNode
 from volstore.registry.core.nodes.plugin_commands import RegisterPlugin
@@ -53,6 +54,12 @@ def held(machine, id="v"):
 def restore(machine, data, *, foreign):
     stage(machine, data, size=10**5)
     machine.done(RestoreBackup("r", foreign=foreign))
+    machine.done(PauseFailover(False))
+
+
+def recover(machine):
+    machine.done(NoteRecovery())
+    machine.done(PauseFailover(False))
 
 
 @pytest.mark.parametrize("access_mode", ACCESS_MODES_TODAY[:-1])
@@ -149,7 +156,7 @@ def test_nothing_else_ends_a_named_claim():
             machine.do(command)
             assert held(machine) == ["web/1"], command
     restore(machine, backup, foreign=False)
-    machine.done(NoteRecovery())
+    recover(machine)
     assert held(machine) == ["web/1"]
 
 
@@ -199,7 +206,7 @@ def test_numbers_grow_through_releases_registers_restores_and_recoveries(seed):
             machine = Machine()
             machine.clock = clock
             machine.fsm.restore([random.choice(backups)])
-            machine.done(NoteRecovery())
+            recover(machine)
         elif step == 3:
             machine = random.choice((Machine, alone))()
             machine.clock = clock
@@ -219,11 +226,11 @@ def test_numbers_grow_through_releases_registers_restores_and_recoveries(seed):
 
 def test_numbers_leap_after_a_recovery_with_a_clock_that_is_behind():
     machine = alone(MANY)
-    machine.done(NoteRecovery())
+    recover(machine)
     survivor = claim(machine), machine.restored()
     lost = [claim(machine) for _ in range(3)]
     survivor[1].clock = SECOND
-    survivor[1].done(NoteRecovery())
+    recover(survivor[1])
     assert claim(survivor[1]) > max(lost)
 
 

@@ -16,22 +16,29 @@ from tests.registry.core.machine import (
 )
 from tests.registry.server.leader.sweep import abandoned
 from volstore.registry.core.claims.allocation_commands import DeleteAllocation, PutAllocationsAnywhere
-from volstore.registry.core.claims.commands import ClaimKey, ClaimVolume, SweepClaims, SweepClaimsOfGoneAllocations
+from volstore.registry.core.claims.commands import (
+    ClaimKey,
+    ClaimVolume,
+    DetachVolume,
+    SweepClaims,
+    SweepClaimsOfGoneAllocations,
+)
 from volstore.registry.core.claims.rows import READ
 from volstore.registry.core.commands import Command
 from volstore.registry.core.host_volumes.commands import DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.registry.core.host_volumes.rows import HostVolume
 from volstore.registry.core.nodes.commands import EndDrain, ReportNode, SetNodeStatus, SweepNode, UpdateDrain
 from volstore.registry.core.nodes.rows import Drain, reported
+from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.store.logtime import MAX_STEP
 from volstore.registry.server.leader import duties
 
 DAY = 86_400.0
 
 
-def claimed(*volumes: str, on: str = "n1") -> Machine:
+def claimed(*volumes: str, on: str = "n1", level: int = LEVEL) -> Machine:
     """Volumes, all read by allocation a1 on `on`; plugin p is on n2, which stays."""
-    machine = Machine().measured()
+    machine = Machine(level).measured()
     machine.report("n2")
     machine.register(*(volume(id, access_mode="multi-node-reader-only") for id in volumes))
     machine.done(PutAllocationsAnywhere((allocation("a1", node_id=on),)))
@@ -53,9 +60,9 @@ def end(machine: Machine, how: str) -> None:
     machine.done(command)
 
 
-@pytest.mark.parametrize("how", ["lost", "vanished"])
-def test_claims_of_ended_allocations_on_unknown_nodes_are_freed(how: str) -> None:
-    machine = claimed("v", "w")
+@pytest.mark.parametrize(("how", "level"), [("lost", 14), ("vanished", 15)])
+def test_claims_of_ended_allocations_on_unknown_nodes_are_freed(how: str, level: int) -> None:
+    machine = claimed("v", "w", level=level)
     end(machine, how)
     (command,) = found(machine)
     assert command == SweepClaims((ClaimKey("default", "v", "a1", "n1"), ClaimKey("default", "w", "a1", "n1")))
@@ -110,7 +117,7 @@ def test_an_allocation_that_is_lost_on_a_node_that_is_known_keeps_its_claims() -
 )
 def test_a_node_that_came_back_before_the_command_is_applied_keeps_its_claims(meanwhile: Command) -> None:
     machine = claimed("v")
-    end(machine, "lost")
+    end(machine, "vanished")
     (command,) = found(machine)
     machine.done(meanwhile)
     before = machine.volume("v")
@@ -120,7 +127,7 @@ def test_a_node_that_came_back_before_the_command_is_applied_keeps_its_claims(me
 
 def test_a_sweep_frees_no_other_claims() -> None:
     machine = claimed("v")
-    end(machine, "lost")
+    end(machine, "vanished")
     before = machine.volume("v")
     for key in (
         ClaimKey("default", "v", "a1", "n2"),
@@ -134,7 +141,7 @@ def test_a_sweep_frees_no_other_claims() -> None:
 
 
 def test_a_node_that_is_down_for_longer_than_the_threshold_leaves_with_its_claims_and_instances() -> None:
-    machine = claimed("v")
+    machine = claimed("v", level=14)
     machine.report("n1")
     machine.done(SetNodeStatus("n1", "down"))
     end(machine, "lost")
@@ -148,7 +155,7 @@ def test_a_node_that_is_down_for_longer_than_the_threshold_leaves_with_its_claim
 
 
 def test_a_node_that_was_heard_meanwhile_stays() -> None:
-    machine = claimed("v")
+    machine = claimed("v", level=14)
     machine.report("n1", status="down")
     end(machine, "lost")
     (command,) = found(machine, later=DAY + 60)
@@ -162,7 +169,7 @@ def test_a_node_that_was_heard_meanwhile_stays() -> None:
 def test_commands_are_bounded_and_what_is_left_comes_next_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(duties, "CLAIMS_AT_ONCE", 2)
     machine = claimed(*(f"v{number}" for number in range(7)))
-    end(machine, "lost")
+    end(machine, "vanished")
     sizes = []
     while commands := found(machine, most=2):
         for command in commands:
@@ -185,8 +192,24 @@ def test_a_node_whose_allocation_has_not_ended_stays_with_its_claims_however_lon
     assert not machine.volume("v").in_use
 
 
-def test_an_allocation_that_starts_while_its_node_is_swept_keeps_the_node() -> None:
+@pytest.mark.parametrize("is_registered", [True, False])
+def test_no_sweep_frees_the_claim_of_a_lost_allocation(is_registered: bool) -> None:
     machine = claimed("v")
+    if is_registered:
+        machine.report("n1", status="down")
+    end(machine, "lost")
+    assert found(machine, later=10 * DAY) == []
+    key = ClaimKey("default", "v", "a1", "n1")
+    for forged in (SweepNode("n1", 0, 0), SweepClaims((key,)), SweepClaimsOfGoneAllocations((key,))):
+        machine.do(forged)
+    assert machine.volume("v").in_use
+    machine.done(DetachVolume("default", "v", "n1"))
+    assert not machine.volume("v").in_use
+    assert [type(command) for command in found(machine)] == [SweepNode] * is_registered
+
+
+def test_an_allocation_that_starts_while_its_node_is_swept_keeps_the_node() -> None:
+    machine = claimed("v", level=14)
     machine.report("n1", status="down")
     end(machine, "lost")
     (command,) = found(machine, later=DAY + 60)
@@ -206,7 +229,7 @@ def test_an_operator_may_have_nodes_swept_with_what_runs_on_them() -> None:
 
 @pytest.mark.parametrize("years", [10, -10])
 def test_no_proposers_clock_makes_a_node_be_swept(years: int) -> None:
-    machine = claimed("v")
+    machine = claimed("v", level=14)
     machine.report("n1", status="down")
     end(machine, "lost")
     machine.do(put_node(node("n3")), time=machine.clock + round(years * 365 * DAY * SECOND))

@@ -6,6 +6,8 @@ and a delete that somebody asks for after the restore is carried out. at_stake.p
 
 A cluster that was recovered, or restored from another cluster's backup, may be a rehearsal beside the original, and has
 the original's backup targets. So during its pause, such a cluster also saves no backups of volumes or of the registry.
+It may also lack the original's last claims. Node agents report what they have mounted (recovery.py), but nobody reports
+the claims of a scheduler or of a program, so those get no new claim during the pause.
 """
 
 from __future__ import annotations
@@ -40,6 +42,18 @@ def why_no_backups(state: State) -> str:
     return (
         f"{reason(state)}, and the original cluster may still run, so no backup is saved or deleted here: once the "
         "original is gone for good, run volstore operator failover resume"
+    )
+
+
+def why_no_claims(state: State) -> str:
+    """Return why only node agents get new claims, with the cure, or "" if everybody does. Stored refusals have this
+    text."""
+    if not only_reads(state):
+        return ""
+    return (
+        f"{reason(state)}, so the last claims of schedulers and programs may be missing, and they get no new claims: "
+        "stop whatever uses a volume without a claim that volstore volume status lists, then run volstore operator "
+        "failover resume"
     )
 
 

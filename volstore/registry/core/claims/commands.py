@@ -7,7 +7,7 @@ from volstore.registry.core import quota
 from volstore.registry.core.acl.callers import Rights, is_node_of_all, may_mount
 from volstore.registry.core.claims.access_modes import check_modes
 from volstore.registry.core.claims.changes import ClaimChanges, carry_out, free_node
-from volstore.registry.core.claims.holders import claims_of, claims_on, holders, is_alive
+from volstore.registry.core.claims.holders import claims_of, claims_on, holders, is_alive, may_run
 from volstore.registry.core.claims.rows import READ, RELEASE, TAKEN
 from volstore.registry.core.claims.rules import ClaimRequest, check_claim, unknown_allocation
 from volstore.registry.core.commands import Command, Declaration, in_namespace, management_only
@@ -313,8 +313,7 @@ def _sweep_claims(state: State, command: SweepClaims) -> Refusal | None:
         if volume is None or state.node(key.node_id) is not None:
             continue
         if any(
-            claim.node_id == key.node_id and not is_alive(state, claim)
-            for claim in claims_of(volume, key.allocation_id)
+            claim.node_id == key.node_id and not may_run(state, claim) for claim in claims_of(volume, key.allocation_id)
         ):
             changes.release(volume, key.allocation_id, key.node_id)
     changes.put()
@@ -348,7 +347,7 @@ def _free_claims(state: State, command: SweepClaimsOfGoneAllocations) -> Refusal
         if any(
             claim.node_id == key.node_id
             and not claim.holder
-            and (state.allocation(claim.allocation_id) is None or (gone and not is_alive(state, claim)))
+            and (state.allocation(claim.allocation_id) is None or (gone and not may_run(state, claim)))
             for claim in claims_of(volume, key.allocation_id)
         ):
             changes.release(volume, key.allocation_id, key.node_id)

@@ -14,6 +14,7 @@ from volstore.common.text import command_line, shortened
 from volstore.registry.core.claims.rows import UNPUBLISHING, Claim
 from volstore.registry.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.registry.core.state import State
+from volstore.registry.core.store import levels
 from volstore.registry.core.volumes.rows import Volume
 
 SHOWN = 3
@@ -59,11 +60,19 @@ def is_alive(state: State, claim: Claim) -> bool:
     return bool(claim.holder) or (allocation is not None and not allocation.terminal)
 
 
+def may_run(state: State, claim: Claim) -> bool:
+    """Whether the claim's holder may still be writing. A scheduler calls an allocation `lost` when it can't reach the
+    allocation's node, which proves nothing about the mount."""
+    allocation = state.allocation(claim.allocation_id)
+    is_lost = allocation is not None and allocation.client_status == "lost"
+    return is_alive(state, claim) or (is_lost and state.has(levels.LOST_ALLOCATIONS_MAY_RUN))
+
+
 def running_on(state: State, node_id: str) -> Claim | None:
-    """Return a claim on this node whose allocation is alive, if there is one."""
+    """Return a claim on this node whose holder may still run, if there is one."""
     for volume in state.volumes_claimed_on(node_id):
         for claim in claims_on(volume, node_id):
-            if is_alive(state, claim):
+            if may_run(state, claim):
                 return claim
     return None
 

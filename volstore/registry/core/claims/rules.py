@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from volstore.protocol import refusals
 from volstore.registry.core.attachments import claiming
+from volstore.registry.core.backups import pause
 from volstore.registry.core.claims.holders import claims_of, claims_on, holders, taking_away
 from volstore.registry.core.claims.rows import READ, READY_TO_FREE, RELEASE, TAKEN, WRITE, Allocation
 from volstore.registry.core.nodes.rows import Plugin
@@ -118,6 +119,13 @@ def terminal_refusal(allocation: Allocation) -> Refusal | None:
     return Refusal(
         409, f"allocation {allocation.id} is {allocation.client_status}: only one that runs, or will, claims a volume"
     )
+
+
+def unknown_claims_refusal(state: State, node_id: str) -> Refusal | None:
+    """Refuse a new claim while the registry may lack earlier claims, unless a node agent runs on that node."""
+    if (why := pause.why_no_claims(state)) and state.attachments.host(node_id) is None:
+        return Refusal(409, f"unschedulable: {why}", refusals.NOT_YET)
+    return None
 
 
 def other_node_refusal(state: State, volume: Volume, allocation: Allocation) -> Refusal | None:

@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from volstore.registry.core.backups.unlisted import may_have_more
 from volstore.registry.core.claims.commands import ClaimKey, SweepClaims, SweepClaimsOfGoneAllocations
-from volstore.registry.core.claims.holders import claims_of, is_alive
+from volstore.registry.core.claims.holders import claims_of, may_run
 from volstore.registry.core.claims.rows import UNPUBLISHING
 from volstore.registry.core.cluster_commands import NoteLeader
 from volstore.registry.core.commands import Command
@@ -156,7 +156,7 @@ def _dead_by_node(state: State, volume: Volume) -> dict[str, set[str]]:
     dead: dict[str, set[str]] = {}
     for by_allocation in (volume.read_claims, volume.write_claims, volume.past_claims):
         for claim in by_allocation.values():
-            if not is_alive(state, claim):
+            if not may_run(state, claim):
                 dead.setdefault(claim.node_id, set()).add(claim.allocation_id)
     return dead
 
