@@ -241,6 +241,12 @@ async def test_a_kernel_that_cant_forbid_links_makes_no_copy(tmp_path, monkeypat
     assert runs == []
 
 
+async def test_a_folder_on_an_unbindable_mount_gets_no_copy_and_is_told_why(tmp_path):
+    with file_system(tmp_path, "tmpfs") as point:
+        sh("mount", "--make-unbindable", point)
+        assert "that can be bound" in str(await refusal_of(Folder(point).snapshot()))
+
+
 async def test_a_volume_that_is_a_file_system_of_its_own_is_copied_with_its_files(tmp_path):
     with file_system(tmp_path, "tmpfs") as point:
         (point / "file").write_text("kept")

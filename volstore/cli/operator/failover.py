@@ -46,16 +46,22 @@ def resume(client: SyncClient, yes: bool) -> None:
 
     A cluster that was recovered, or restored from another cluster's backup, also begins to save backups, and to give
     claims to schedulers and programs. So resume it only if the original cluster is gone for good, and if nothing uses
-    a volume under a claim that the cluster has lost.
+    a volume under a claim that the cluster has lost. The command asks about that too.
 
     This also lifts the limit on fences in a row for those so far, and ends the time to boot after a cold start.
     """
     with failing("asking what would be destroyed"):
         deletes = client.get(f"{_PATH}/deletes")
     shown = conditions.Shown(client, lambda: _traits(client.get(f"{_PATH}/deletes")))
+    if deletes["Count"] and not yes:
+        shown.note(_traits(deletes))
+    if deletes.get("Claims"):
+        complain(
+            "This cluster may lack the last claims of schedulers and programs. Once it is resumed, a volume whose user "
+            "has no claim in `volstore volume status` can get a second writer."
+        )
+        confirm("Have you stopped all such users?", yes=yes)
     if deletes["Count"]:
-        if not yes:
-            shown.note(_traits(deletes))
         complain("Once failover is resumed, these are destroyed:")
         for entry in deletes["Listed"]:
             complain(f"* {entry['Kind']} {entry['Name']} of volume {_volume(entry)}: {entry['Why']}")
@@ -95,7 +101,12 @@ def status(client: SyncClient, paging: Paging, form: Form) -> None:
     deletes = found["Deletes"]
     waiting = f"paused: {deletes['Reason']}; a resume destroys {deletes['Count']} disks or snapshots"
     fields(
-        [("Failover", state), ("Brake", found["Brake"] or "none"), *[("Deletes", waiting)] * bool(deletes["Reason"])]
+        [
+            ("Failover", state),
+            ("Brake", found["Brake"] or "none"),
+            *[("Deletes", waiting)] * bool(deletes["Reason"]),
+            *[("Claims", deletes.get("Claims", ""))] * bool(deletes.get("Claims")),
+        ]
     )
     if deletes["Listed"]:
         echo()

@@ -244,7 +244,8 @@ def deregister(client: SyncClient, volume_id: str, force: bool, yes: bool) -> No
     """Deregister the volume with exactly this ID. Its disk stays: `volume bin list --kept` shows it, and
     `volume restore` brings the volume back.
 
-    --force does not ask, because the server never takes a volume from a running workload.
+    --force does not ask, because the server refuses while an allocation with a claim is known to run. An allocation
+    that is `lost` doesn't count, so first make sure that its host is off.
     """
     if not volume_id:
         raise click.UsageError("ID is empty")

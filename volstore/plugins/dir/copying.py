@@ -106,14 +106,14 @@ def _without_links(source: Path, target: Path) -> Iterator[_Paths | None]:
     its whole path, so it would copy files of the host if a service replaced a directory with a link meanwhile.
 
     Yields None for a block volume, which has no directories, and if the plugin may not mount, as without root. Raises
-    Refusal if the kernel is too old.
+    Refusal if the kernel is too old, or if the folder's mount is unbindable.
     """
     table = mountinfo.read()
     # Before Linux 5.18, files share their blocks only within one mount, so that mount should show the target too.
     is_beside = table.holding(str(source)) == table.holding(str(target))
     top = Path(os.path.commonpath([source, target])) if is_beside else source
     with ExitStack() as opened:
-        paths = None
+        paths, tree = None, None
         try:
             if stat.S_ISDIR(source.lstat().st_mode):
                 opened.callback(os.close, tree := syscalls.open_without_mounts(str(top)))
@@ -122,8 +122,9 @@ def _without_links(source: Path, target: Path) -> Iterator[_Paths | None]:
                 paths = _Paths(f"/proc/self/fd/{tree}/{source.relative_to(top)}", shown_target, (tree,))
         except OSError as error:
             if error.errno in (errno.ENOSYS, errno.EINVAL):
-                why = "without it, a link could bring files of the host into the copy"
-                raise Refusal("FAILED_PRECONDITION", f"a copy of a directory needs Linux 5.14: {why}") from error
+                needs = "Linux 5.14" if error.errno == errno.ENOSYS or tree else f"a mount at {top} that can be bound"
+                why = "otherwise a link could bring files of the host into the copy"
+                raise Refusal("FAILED_PRECONDITION", f"a copy of a directory needs {needs}: {why}") from error
             if error.errno != errno.EPERM:
                 raise
         yield paths

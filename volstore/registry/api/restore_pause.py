@@ -30,9 +30,11 @@ class PausedDeletesView(View):
 
     `Count` is the number of disks and snapshots that would be destroyed after the pause. `Listed` has the first 1,000
     of those that are in namespaces which the caller may list. `Digest` changes with the whole list, and is for the
-    condition of a resume.
+    condition of a resume. `Claims` says why the claims of schedulers and programs are refused until the resume, and is
+    empty if they aren't.
     """
 
+    claims: str
     count: int
     digest: str
     listed: list[AtStakeView]
@@ -43,7 +45,13 @@ def _view(call: http.Call, state: State) -> PausedDeletesView:
     found, acl = at_stake.listed(state), call.caller.rights(state).acl
     visible = [entry for entry in found if acl.allows("csi-list-volume", entry.namespace)]
     listed = [AtStakeView(**entry._asdict()) for entry in visible[:_MOST_LISTED]]
-    return PausedDeletesView(count=len(found), digest=digest_of(found), listed=listed, reason=pause.reason(state))
+    return PausedDeletesView(
+        claims=at_stake.refused_claims(state),
+        count=len(found),
+        digest=digest_of(found),
+        listed=listed,
+        reason=pause.reason(state),
+    )
 
 
 def _may_read(call: http.Call, state: State, rights: Rights) -> bool:

@@ -12,7 +12,7 @@ from volstore.registry.core.backups.restoring import newer_rights, spared_namesp
 from volstore.registry.core.codec import Stamped
 from volstore.registry.core.commands import Command
 from volstore.registry.core.fsm import apply
-from volstore.registry.core.kept.after_restore import disk_key, is_needed
+from volstore.registry.core.kept.after_restore import disk_key, is_needed, of_later_owners
 from volstore.registry.core.rules import quoted
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Volume
@@ -68,6 +68,8 @@ def unlike_the_backup(trial: Trial) -> Iterator[str]:
                 "to other people. To get the backup's volumes, take those rights away, and restore "
                 f"again: {holders}"
             )
+    later = of_later_owners(before, backup)
+    theirs = {(row.namespace, row.volume.id): row for row in after.kept if row.id in later and not row.in_bin}
     for wanted in (row for row in backup.oldest_volumes() if row.namespace not in spared):
         volume = after.volume(wanted.namespace, wanted.id)
         if volume is None:
@@ -76,6 +78,12 @@ def unlike_the_backup(trial: Trial) -> Iterator[str]:
             yield (
                 f"{_label(volume)} keeps the disk {quoted(volume.external_id)}; the backup's disk "
                 f"{quoted(wanted.external_id)} {_fate(after, wanted)}"
+            )
+        elif (newer := theirs.get((volume.namespace, volume.id))) and newer.disk != disk_key(volume):
+            yield (
+                f"{_label(volume)} gets the backup's disk {quoted(wanted.external_id)}; the newer disk "
+                f"{quoted(newer.volume.external_id)} of that name may be a later owner's, and stays in the bin's "
+                "list, where only a management token can restore it"
             )
         elif (volume.mount_options or wanted.mount_options) and volume.mount_options != wanted.mount_options:
             yield f"{_label(volume)} keeps its mount options"

@@ -191,7 +191,7 @@ def recover(directory: Path, key_file: Path | None = None, address: str = "") ->
         "data directories and --join.\n"
         "The cluster saves no backups, and automatic failover is paused, until you run `volstore operator failover "
         "resume`. Do that only if the original cluster is gone for good. Until then, schedulers and programs also get "
-        "no new claims: first stop whatever uses a volume under a claim that the cluster has lost.\n"
+        "no claims: first stop whatever uses a volume under a claim that the cluster has lost.\n"
         "With node agents: mounted volumes stay, but nodes get no others until you run `volstore node hosts-checked`. "
         "All fences have ended: fence again each host that is still off.\n"
         "In a cluster from `volstore setup`, run `systemctl start volstore`. `volstore status` then names each further "

@@ -506,6 +506,14 @@ export interface JobDescriptionView {
   Namespace: string
 }
 
+export interface JudgedRuleView {
+  Counts: boolean
+  Policy: string
+  Role: string
+  Rule: string
+  Says: string
+}
+
 export interface KeptVolumeView {
   CanDelete: boolean
   Capacity: number
@@ -697,6 +705,7 @@ export interface OverviewView {
 }
 
 export interface PausedDeletesView {
+  Claims: string
   Count: number
   Digest: string
   Listed: AtStakeView[]
@@ -1079,14 +1088,6 @@ export interface WhyView {
   Capability: string
   Namespace: string
   Reason: string
-  Rules: acl_why_RuleView[]
+  Rules: JudgedRuleView[]
   Volume: string
-}
-
-export interface acl_why_RuleView {
-  Counts: boolean
-  Policy: string
-  Role: string
-  Rule: string
-  Says: string
 }

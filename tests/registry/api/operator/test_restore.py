@@ -37,5 +37,5 @@ async def test_a_restore_swaps_no_disk_and_pauses_deletes(node):
     assert (preview["Pauses"], preview["Removed"], len(preview["Unrestored"])) == (True, [], 2)
     assert (await node.do("PUT", SNAPSHOT, data=older))[0] == 200
     assert node.registry.state.volume("default", "db").external_id == disk
-    deletes = {"Count": 0, "Digest": ANY, "Listed": [], "Reason": "a backup was restored"}
+    deletes = {"Claims": "", "Count": 0, "Digest": ANY, "Listed": [], "Reason": "a backup was restored"}
     assert await node.do("GET", "/v1/operator/failover/deletes") == (200, deletes)

@@ -91,7 +91,7 @@ def test_another_clusters_backup_adds_its_claims_to_the_present_ones(registered)
 
 
 @pytest.mark.parametrize("way", ["restored", "recovered"])
-def test_a_cluster_that_may_lack_claims_gives_no_new_claims_until_it_is_resumed(way):
+def test_a_cluster_that_may_lack_claims_gives_no_claims_until_it_is_resumed(way):
     lost = registry("db", "named", "logs")
     assert writes(lost, "logs", "n1")
     new = Machine() if way == "restored" else lost.restored()
@@ -103,12 +103,13 @@ def test_a_cluster_that_may_lack_claims_gives_no_new_claims_until_it_is_resumed(
     assert writes(lost, "db", "n1")  # The new cluster never learns of this claim.
 
     by_name = ClaimByName("default", "named", "program", WRITE)
-    assert (writes(new, "db", "n2"), writes(new, "logs", "n1")) == (False, True)
+    assert (writes(new, "db", "n2"), writes(new, "logs", "n1")) == (False, False)
     (problem,) = of_failover(new.state)
     assert problem.text.endswith("volstore operator failover resume")
     refused = new.do(by_name)
     assert (refused.status, refused.text) == (409, f"unschedulable: {problem.text}")
     new.done(PauseFailover(False))
+    assert (writes(new, "logs", "n2"), writes(new, "logs", "n1")) == (False, True)
     assert (writes(new, "db", "n2"), new.do(by_name).status, list(of_failover(new.state))) == (True, 200, [])
 
 
@@ -272,6 +273,10 @@ def test_the_former_tenant_gets_nothing_of_a_later_namespace_that_is_gone(keep_a
         machine.done(RegisterVolumes([volume(id, namespace="team", external_id=f"new-{id}", secrets={"key": "new"})]))
         machine.done(DeregisterVolume("team", id))
     machine.done(DeleteNamespace("team"))
+    trial = tried([backup_of(machine)], backup, RestoreBackup("r", keep_access=keep_access), machine.clock)
+    (said,) = unlike_the_backup(trial)
+    assert said.startswith("volume team/db gets the backup's disk")
+    assert 'newer disk "new-db"' in said
     assert keys_after(machine, backup, keep_access=keep_access) == {"db": "former", "logs": "former"}
     hidden = {row.volume.external_id: in_remade_namespace(machine.state, row) for row in machine.state.kept}
     assert hidden == {"new-db": True, "new-own": True}

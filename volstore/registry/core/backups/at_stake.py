@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from volstore.registry.core.backups import pause
 from volstore.registry.core.kept import bin, keeping
+from volstore.registry.core.kept.keeping import has_node_agent
 from volstore.registry.core.lifecycle.queue import operations
 from volstore.registry.core.lifecycle.rows import CLEAN_UP, DELETE, VolumeOperation
 from volstore.registry.core.schedules import running
@@ -90,6 +91,18 @@ def problem(state: State) -> str:
         f"{why}, so no snapshot is pruned, nor any backup, the bin doesn't expire and no clean-up runs: volstore "
         "operator failover status lists what would be destroyed, and volstore operator failover resume ends the pause"
     )
+
+
+def refused_claims(state: State) -> str:
+    """Return why claims are refused during the pause, or "" if they aren't, or if only node agents can ask for any."""
+    if not (why := pause.why_no_claims(state)):
+        return ""
+    has_other_callers = (
+        not state.attachments.used
+        or any(state.attachments.host(node.id) is None for node in state.nodes())
+        or any(not has_node_agent(state, plugin.id) for plugin in state.plugins())
+    )
+    return why if has_other_callers else ""
 
 
 def end_pause(state: State) -> None:

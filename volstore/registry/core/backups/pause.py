@@ -7,7 +7,7 @@ and a delete that somebody asks for after the restore is carried out. at_stake.p
 A cluster that was recovered, or restored from another cluster's backup, may be a rehearsal beside the original, and has
 the original's backup targets. So during its pause, such a cluster also saves no backups of volumes or of the registry.
 It may also lack the original's last claims. Node agents report what they have mounted (recovery.py), but nobody reports
-the claims of a scheduler or of a program, so those get no new claim during the pause.
+the claims of a scheduler or of a program, so their claims are refused during the pause.
 """
 
 from __future__ import annotations
@@ -46,14 +46,14 @@ def why_no_backups(state: State) -> str:
 
 
 def why_no_claims(state: State) -> str:
-    """Return why only node agents get new claims, with the cure, or "" if everybody does. Stored refusals have this
+    """Return why only node agents get claims, with the cure, or "" if everybody does. Stored refusals have this
     text."""
     if not only_reads(state):
         return ""
     return (
-        f"{reason(state)}, so the last claims of schedulers and programs may be missing, and they get no new claims: "
-        "stop whatever uses a volume without a claim that volstore volume status lists, then run volstore operator "
-        "failover resume"
+        f"{reason(state)}, so the last claims of schedulers and programs may be missing, and their claims are refused: "
+        "stop each user of a volume whose claim the volume's status doesn't list, then run volstore operator failover "
+        "resume"
     )
 
 

@@ -90,9 +90,9 @@ def check_modes(
         refusal = (None if is_mounted else rules.health_refusal(state, volume)) or (
             rules.writers_refusal(state, volume, allocation) if command.mode == WRITE else None
         )
-        refusal = refusal or rules.unknown_claims_refusal(state, allocation.node_id)
     refusal = refusal or states.claim_refusal(state, volume, allocation, command.mode)
-    return refusal or jump_refusal(state, volume, allocation.node_id, command.mode) or used
+    refusal = refusal or jump_refusal(state, volume, allocation.node_id, command.mode)
+    return refusal or rules.unknown_claims_refusal(state, allocation.node_id) or used
 
 
 def in_mode(volume: Volume, used: Capability) -> Volume:

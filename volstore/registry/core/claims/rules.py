@@ -122,7 +122,8 @@ def terminal_refusal(allocation: Allocation) -> Refusal | None:
 
 
 def unknown_claims_refusal(state: State, node_id: str) -> Refusal | None:
-    """Refuse a new claim while the registry may lack earlier claims, unless a node agent runs on that node."""
+    """Refuse a claim while the registry may lack the latest claims, unless a node agent runs on that node. That also
+    holds for a claim that is repeated, because the volume may have gone to somebody else in the lost time."""
     if (why := pause.why_no_claims(state)) and state.attachments.host(node_id) is None:
         return Refusal(409, f"unschedulable: {why}", refusals.NOT_YET)
     return None

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from volstore.common.text import command_line
 from volstore.registry.core.attachments.operations import attaches
-from volstore.registry.core.backups import at_stake, pause
+from volstore.registry.core.backups import at_stake
 from volstore.registry.core.failover import brakes, demand, devices, fencing
 from volstore.registry.core.failover.brakes import paused
 from volstore.registry.core.failover.rows import BROKEN, STALLED, STOPPED
@@ -22,7 +22,7 @@ from volstore.registry.core.volumes.rows import Volume
 from volstore.registry.core.wording import for_people, power_off_advice
 
 FAILOVER_PAUSED = declare(
-    "failover-paused", PROBLEM, "Automatic failover is paused, or new claims wait after a restore.", IN_TEXT
+    "failover-paused", PROBLEM, "Automatic failover is paused, or claims are refused after a restore.", IN_TEXT
 )
 FAILOVER_BLOCKED = declare("failover-blocked", PROBLEM, "Services wait for a fence that is held back.", IN_TEXT)
 FENCE_DEVICE = declare(
@@ -31,14 +31,9 @@ FENCE_DEVICE = declare(
 DELETES_PAUSED = declare("deletes-paused", PROBLEM, "Pruning, the bin and clean-ups wait after a restore.", IN_TEXT)
 
 
-def _has_claims_without_node_agents(state: State) -> bool:
-    """Whether a scheduler or a program is likely to ask for claims."""
-    return not state.attachments.used or any(state.attachments.host(node.id) is None for node in state.nodes())
-
-
 def of_failover(state: State) -> Iterator[Problem]:
     """Yield all problems of failover."""
-    if (why := pause.why_no_claims(state)) and _has_claims_without_node_agents(state):
+    if why := at_stake.refused_claims(state):
         yield Problem(FAILOVER_PAUSED, why)
     elif (state.failover.devices or state.replicas) and (why := paused(state)):
         yield Problem(FAILOVER_PAUSED, f"failover is paused ({why}): volstore operator failover resume")

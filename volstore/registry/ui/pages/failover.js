@@ -58,6 +58,7 @@ function draw({ pause, deletes, fences, devices, denied }, at) {
     pauseWarning(pause),
     Boolean(deletes.Reason) &&
       warning(`${capital(deletes.Reason)}. Until you resume, no snapshot is pruned, and the bin and clean-ups wait.`),
+    Boolean(deletes.Claims) && warning(`${capital(deletes.Claims)}.`),
     deletes.Count > 0 && section('Destroyed after the resume', deleteList(deletes)),
     fenceList(fences, at),
     rows.length
@@ -98,12 +99,17 @@ function deleteList({ Count: count, Listed: listed }) {
   return h('ul', {}, items)
 }
 
+const SECOND_WRITER =
+  'Schedulers and programs get claims again. First stop each user of a volume whose claim this cluster has lost, ' +
+  'or that volume can get a second writer.'
+
 /** @param {PausedDeletes} deletes */
 const resume = (deletes) =>
   confirm({
     title: 'Resume failover?',
     consequence: [
       'A host that is down now, and has an automatic volume with a standby, is powered off at once.',
+      ...(deletes.Claims ? [SECOND_WRITER] : []),
       ...(deletes.Count ? ['These disks and snapshots are destroyed:', deleteList(deletes)] : []),
     ],
     does: 'Resume',
