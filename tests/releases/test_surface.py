@@ -59,8 +59,12 @@ def test_the_schemas_of_the_openapi_document_keep_their_names(tmp_path):
     released = fields(trees.check_out(LAST_RELEASE, tmp_path / "tree", "volstore", "cluster"), "released")
     assert "WorkView.Attachments" in released
     steps = (trees.HERE / "CHANGELOG.md").read_text().partition(f"\n## {RELEASES[-1].version}\n")[0]
-    gone = released - fields(trees.HERE, "present")
-    assert {name for name in gone if f"`{name.partition('.')[2]}`" not in steps} == set()
+    present = fields(trees.HERE, "present")
+    assert {name for name in present if name.count(".") > 1} == set(), "give each view a name of its own"
+    gone = [name.rpartition(".") for name in released - present]
+    assert [
+        (schema, field) for schema, _, field in gone if f"`{schema}`" not in steps and f"`{field}`" not in steps
+    ] == []
 
 
 def function(*parameters):

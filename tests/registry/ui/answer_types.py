@@ -34,23 +34,18 @@ def declarations() -> str:
     return "\n".join([_HEAD, *(_interface(name, schemas[name]) for name in sorted(needed))])
 
 
-def _identifier(name: str) -> str:
-    """If two classes have one name, the document puts their modules before it."""
-    return name.removeprefix("volstore.registry.api.").replace(".", "_")
-
-
 def _interface(name: str, schema: dict[str, Any]) -> str:
     lines = []
     for field, value in schema["properties"].items():
         is_always_sent = field in schema["required"] or "default" in value
         lines.append(f"  {field}{'' if is_always_sent else '?'}: {_type(value)}\n")
-    return f"export interface {_identifier(name)} {{\n{''.join(lines)}}}\n"
+    return f"export interface {name} {{\n{''.join(lines)}}}\n"
 
 
 def _type(schema: dict[str, Any]) -> str:
     match schema:
         case {"$ref": str(reference)}:
-            return _identifier(reference.rpartition("/")[2])
+            return reference.rpartition("/")[2]
         case {"anyOf": choices}:
             return " | ".join(sorted(map(_type, choices), key=lambda text: (text == "null", text)))
         case {"type": "array", "prefixItems": items}:

@@ -86,7 +86,7 @@ class ReachView(View):
     to_index: int
 
 
-class RemovedView(View):
+class RemovedByRestoreView(View):
     """The objects of one kind that a restore removes. `Names` has the first 1,000."""
 
     count: int
@@ -121,7 +121,7 @@ class PreviewView(View):
     keeps_tokens: bool
     opens_bootstrap: bool
     pauses: bool
-    removed: list[RemovedView]
+    removed: list[RemovedByRestoreView]
     revived_tokens: list[str]
     unrestored: list[str]
 
@@ -364,7 +364,7 @@ def _previewed(present: Iterable[bytes], data: bytes, command: RestoreBackup, ow
         keeps_tokens=command.keep_access,
         opens_bootstrap=own is not None and trial.after.access.bootstrapped is None,
         pauses=bool(pause.reason(trial.after)),
-        removed=[RemovedView(len(names), kind, names[:_MOST_NAMES]) for kind, names in removed.items()],
+        removed=[RemovedByRestoreView(len(names), kind, names[:_MOST_NAMES]) for kind, names in removed.items()],
         revived_tokens=list(islice(revived_tokens(trial), _MOST_NAMES)),
         unrestored=list(islice(unlike_the_backup(trial), _MOST_NAMES)),
     )

@@ -45,7 +45,7 @@ BODY: http.Object[RuleBody] = http.Object(
 )
 
 
-class RuleView(View):
+class BindingRuleView(View):
     auth_method: str
     bind_name: str
     bind_type: str
@@ -59,8 +59,8 @@ class RuleView(View):
     selector: str
 
 
-def rule_view(rule: BindingRule) -> RuleView:
-    return RuleView(
+def rule_view(rule: BindingRule) -> BindingRuleView:
+    return BindingRuleView(
         auth_method=rule.method,
         bind_name=rule.bind_name,
         bind_type=rule.bind_type,
@@ -82,7 +82,7 @@ RULES = Resource[BindingRule](
     right=MANAGEMENT,
     needs_acl=True,
     view=lambda state, rule: rule_view(rule),
-    schema=schema_of(RuleView, "structs.ACLBindingRule"),
+    schema=schema_of(BindingRuleView, "structs.ACLBindingRule"),
     missing_id=_MISSING,
     not_found=RULE_NOT_FOUND.text,
     events=Events(topic="ACLBindingRule", right=MANAGEMENT, keys=lambda rule: (rule.method,), summary=access_summary),
@@ -130,7 +130,7 @@ LIST = http.Read(
     name="listBindingRules",
     need=http.management,
     summary="List binding rules",
-    answer=list[RuleView],
+    answer=list[BindingRuleView],
     parameters=(*http.LISTING, *http.BLOCKING),
     ask=RULES.list_where,
 )
@@ -139,7 +139,7 @@ READ = http.Read(
     name="readBindingRule",
     need=http.management,
     summary="Read one binding rule",
-    answer=RuleView,
+    answer=BindingRuleView,
     parameters=http.BLOCKING,
     statuses=(404,),
     ask=RULES.read,
@@ -148,7 +148,7 @@ MAKE = http.Write(
     route="PUT /v1/acl/binding-rule",
     name="makeBindingRule",
     summary="Make a binding rule, or change the one that the body names",
-    answer=RuleView,
+    answer=BindingRuleView,
     statuses=(404,),
     body=BODY,
     reply=_put,
@@ -157,7 +157,7 @@ CHANGE = http.Write(
     route="PUT /v1/acl/binding-rule/{id}",
     name="changeBindingRule",
     summary="Change a binding rule",
-    answer=RuleView,
+    answer=BindingRuleView,
     statuses=(404,),
     body=BODY,
     reply=_change,

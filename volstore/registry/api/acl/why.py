@@ -18,7 +18,7 @@ BESIDES = {MOUNT: ("to claim and to detach", "plugin:read"), WRITE_VOLUME: ("to 
 """Requests that need one of these capabilities need this further right too."""
 
 
-class RuleView(View):
+class JudgedRuleView(View):
     counts: bool
     policy: str
     role: str
@@ -42,7 +42,7 @@ class WhyView(View):
     capability: str
     namespace: str
     reason: str
-    rules: list[RuleView]
+    rules: list[JudgedRuleView]
     volume: str
 
 
@@ -77,7 +77,7 @@ def _why(
         capability=capability,
         namespace=namespace if capability in CAPABILITIES else "",
         reason=verdict.reason,
-        rules=[RuleView(rule.counts, rule.policy, rule.role, rule.rule, rule.says) for rule in verdict.rules],
+        rules=[JudgedRuleView(rule.counts, rule.policy, rule.role, rule.rule, rule.says) for rule in verdict.rules],
         volume=volume,
     )
 

@@ -9,7 +9,7 @@ from msgspec.structs import asdict, replace
 
 from volstore.protocol.copy_checks import ChecksReport, KnownMarks
 from volstore.protocol.replicas import CopiesReport, CopyRequest, Granted, Recall, Replica, RetiredCopy
-from volstore.registry.api.attachments.views import ReportedView
+from volstore.registry.api.attachments.views import ReportedByNodeView
 from volstore.registry.api.common.views import encode
 from volstore.registry.api.lifecycle.work import some_node
 from volstore.registry.core.attachments.rows import Attachment
@@ -103,7 +103,7 @@ async def _request(call: http.Call) -> http.Reply:
 async def _recall(call: http.Call) -> http.Reply:
     node_id, body = call.path_id(_MISSING), _RECALL.of(call.body)
     done = await http.commit(call, RecallPair(body.plugin_id, body.external_id, node_id, body.since, body.pair))
-    return done.reply(http.Json(encode(ReportedView(index=done.index))))
+    return done.reply(http.Json(encode(ReportedByNodeView(index=done.index))))
 
 
 def _read_report(text: bytes) -> Generator[None, None, reports.ReportCopies]:
@@ -132,7 +132,7 @@ async def _only_news(call: http.Call, command: reports.ReportCopies) -> reports.
 async def _report(call: http.Call) -> http.Reply:
     report: reports.ReportCopies = http.at_once(_read_report(call.body)) if call.batch is None else call.batch[0]
     done = await http.commit(call, replace(report, node_id=call.path_id(_MISSING)), _only_news)
-    return done.reply(http.Json(encode(ReportedView(index=done.index))))
+    return done.reply(http.Json(encode(ReportedByNodeView(index=done.index))))
 
 
 async def _report_checks(call: http.Call) -> http.Reply:
@@ -164,7 +164,7 @@ RECALL = http.Write(
     before_body=some_node,
     denial="the secret of the node",
     summary="After a recovery, say what the node has stored about a replicated volume's copies",
-    answer=ReportedView,
+    answer=ReportedByNodeView,
     statuses=(404, OUTDATED),
     body=_RECALL,
     reply=_recall,
@@ -175,7 +175,7 @@ REPORT = http.Write(
     before_body=some_node,
     denial="the secret of the node",
     summary="Report all copies of replicated volumes that a node has",
-    answer=ReportedView,
+    answer=ReportedByNodeView,
     statuses=(404,),
     body=_REPORT,
     stepwise=_read_report,

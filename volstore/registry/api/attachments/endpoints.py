@@ -404,7 +404,7 @@ def _host(call: http.Call) -> http.Query:
 async def _report(call: http.Call) -> http.Reply:
     report: ReportAttachments = http.at_once(_read_report(call.body)) if call.batch is None else call.batch[0]
     done = await http.commit(call, replace(report, node_id=call.path_id(_MISSING)), _only_news)
-    return done.reply(http.Json(encode(views.ReportedView(index=done.index))))
+    return done.reply(http.Json(encode(views.ReportedByNodeView(index=done.index))))
 
 
 def _read_report(text: bytes) -> Generator[None, None, ReportAttachments]:
@@ -461,7 +461,7 @@ async def _outcome(call: http.Call) -> http.Reply:
     id = call.path_id("missing operation ID")
     command = lifecycle.outcome_command(id, body) or _attach_outcome(id, body)
     done = await http.commit(call, await copies.with_secret(call, command))
-    return done.reply(http.Json(encode(views.ReportedView(index=done.index))))
+    return done.reply(http.Json(encode(views.ReportedByNodeView(index=done.index))))
 
 
 def _attach_outcome(id: str, body: reports.Outcome) -> ReportOutcome:
@@ -532,7 +532,7 @@ REPORT = http.Write(
     denial="the secret of the node",
     stepwise=_read_report,
     summary="Report all volumes of a node",
-    answer=views.ReportedView,
+    answer=views.ReportedByNodeView,
     statuses=(404,),
     body=_REPORT,
     reply=_report,
@@ -543,7 +543,7 @@ OUTCOME = http.Write(
     before_body=some_node,
     denial="the secret of the node",
     summary="Report the result of an operation's attempt",
-    answer=views.ReportedView,
+    answer=views.ReportedByNodeView,
     body=_OUTCOME,
     stepwise=lambda body: _OUTCOME.in_steps(body, http.PIECE_WEIGHT),  # A job's report may list thousands of backups.
     reply=_outcome,

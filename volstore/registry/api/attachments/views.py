@@ -11,7 +11,7 @@ from volstore.protocol import reports, work
 from volstore.protocol.messages import Count, Message, StrictBody
 
 
-class ReportedView(Message, frozen=True, kw_only=True):
+class ReportedByNodeView(Message, frozen=True, kw_only=True):
     """The answer to a node's report. `Index` is the index of the state with which the report was compared."""
 
     index: int

@@ -87,7 +87,7 @@ class RefusedView(View):
     id: str
 
 
-class ReportedView(View):
+class ReportedAllocationsView(View):
     """The answer to a report of many allocations: the IDs of the stored ones, and the refused ones."""
 
     refused: list[RefusedView]
@@ -314,7 +314,9 @@ def _refused(call: http.Call, done: http.Committed[AllocationReport], *, check: 
 def _reported(call: http.Call, stored: list[str], left_out: LeftOut) -> http.Json:
     if left_out:
         call.remarks.append(f"{len(left_out)} allocation(s) of this report were not stored: see Refused")
-    return http.Json(encode(ReportedView([RefusedView(error=error, id=id) for id, error in left_out], stored)))
+    return http.Json(
+        encode(ReportedAllocationsView([RefusedView(error=error, id=id) for id, error in left_out], stored))
+    )
 
 
 async def _delete(call: http.Call) -> http.Reply:
@@ -372,7 +374,7 @@ PUT_MANY = http.Write(
     before_body=http.speaks_for_nodes,
     denial=f"{http.NODE_WRITE_OR_SECRET}, which places no new allocation",
     summary="Report allocations; one that is malformed, lacks room or contradicts its claims is refused alone",
-    answer=ReportedView,
+    answer=ReportedAllocationsView,
     parameters=(http.NAMESPACE,),
     body=MANY,
     batch=MANY,

@@ -10,7 +10,7 @@ from msgspec import Meta, field
 from volstore.protocol.fence_devices import OFF_SECONDS, STATUS_SECONDS
 from volstore.protocol.messages import Count, StrictBody
 from volstore.registry.api.acl.views import go_time
-from volstore.registry.api.attachments.views import ReportedView
+from volstore.registry.api.attachments.views import ReportedByNodeView
 from volstore.registry.api.common.filters import schema_of
 from volstore.registry.api.common.paging import Order
 from volstore.registry.api.common.resource import Events, Resource, Right, immediate
@@ -191,7 +191,7 @@ async def _report_check(call: http.Call) -> http.Reply:
     done = await http.commit(
         call, ReportCheck(call.path_id(_MISSING_NODE), body.node_id, body.revision, body.result, message, body.again)
     )
-    return done.reply(http.Json(encode(ReportedView(index=done.index))))
+    return done.reply(http.Json(encode(ReportedByNodeView(index=done.index))))
 
 
 LIST_DEVICES = http.Read(
@@ -242,7 +242,7 @@ REPORT_CHECK = http.Write(
     before_body=some_node,
     denial="the secret of the node",
     summary="Report what another node's fence device says",
-    answer=ReportedView,
+    answer=ReportedByNodeView,
     body=_CHECK,
     reply=_report_check,
 )
@@ -365,7 +365,7 @@ async def _report_outcome(call: http.Call) -> http.Reply:
     message = body.message[: fencing.LONGEST_ERROR]
     command = ReportFence(call.path_id(_MISSING_FENCE), body.attempt, body.result[:64], message, body.unanswered)
     done = await http.commit(call, command)
-    return done.reply(http.Json(encode(ReportedView(index=done.index))))
+    return done.reply(http.Json(encode(ReportedByNodeView(index=done.index))))
 
 
 LIST_FENCES = http.Read(
@@ -393,7 +393,7 @@ REPORT_OUTCOME = http.Write(
     before_body=some_node,
     denial="the secret of the node",
     summary="Report the result of a fence's attempt",
-    answer=ReportedView,
+    answer=ReportedByNodeView,
     body=_OUTCOME,
     reply=_report_outcome,
 )

@@ -20,7 +20,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from volstore.bexpr.compiler import MOST_PATTERNS, MOST_STEPS_OF_ROW, BadPattern, compile_pattern
-from volstore.registry.api.attachments.views import HostVolumeBody, ReportedView
+from volstore.registry.api.attachments.views import HostVolumeBody, ReportedByNodeView
 from volstore.registry.api.claims.allocation_views import stub_of
 from volstore.registry.api.common.filters import schema_of
 from volstore.registry.api.common.large_views import AT_ONCE_BYTES, Render, encoded, large_reply, stubs, weight
@@ -507,7 +507,7 @@ async def _report(call: http.Call) -> http.Reply:
         call.path_id("missing node ID"), body.id, body.path, body.capacity_bytes, body.removed, body.error[:_LONGEST]
     )
     done = await http.commit(call, command)
-    return done.reply(http.Json(encode(ReportedView(index=done.index))))
+    return done.reply(http.Json(encode(ReportedByNodeView(index=done.index))))
 
 
 # The part below checks rights.
@@ -573,7 +573,7 @@ REPORT = http.Write(
     before_body=_some_node,
     denial="the secret of the node",
     summary="Report a node's result for one of its host volumes",
-    answer=ReportedView,
+    answer=ReportedByNodeView,
     statuses=(404,),
     body=_REPORT,
     reply=_report,

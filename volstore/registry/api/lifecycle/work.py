@@ -15,7 +15,7 @@ from msgspec import Struct
 from volstore.protocol import backup_jobs, reports, work
 from volstore.protocol.messages import Count
 from volstore.protocol.plugin_properties import INCONSISTENT, ONLY_FIND
-from volstore.registry.api.attachments.views import LeaseBody, LeaseView, ReportedView
+from volstore.registry.api.attachments.views import LeaseBody, LeaseView, ReportedByNodeView
 from volstore.registry.api.common.views import encode
 from volstore.registry.api.volume_backups import work as backups
 from volstore.registry.core.acl.callers import Rights
@@ -323,7 +323,7 @@ async def _expanded(call: http.Call) -> http.Reply:
     done = await http.commit(
         call, ReportExpansion(node_id, body.plugin_id, body.external_id, body.capacity_bytes, error)
     )
-    return done.reply(http.Json(encode(ReportedView(index=done.index))))
+    return done.reply(http.Json(encode(ReportedByNodeView(index=done.index))))
 
 
 def some_node(call: http.Call, state: State, rights: Rights) -> bool:
@@ -346,7 +346,7 @@ EXPANDED = http.Write(
     before_body=some_node,
     denial="the secret of the node",
     summary="Report that a node has grown a volume's file system, or why it couldn't",
-    answer=ReportedView,
+    answer=ReportedByNodeView,
     body=_EXPANSION,
     reply=_expanded,
 )

@@ -411,7 +411,7 @@ COMPARED = 10_000
 """After checking so many volumes, a request lets other tasks run. That is about 2 ms of work."""
 
 
-class RemovedView(View):
+class RemovedVolumeView(View):
     id: str
     namespace: str
 
@@ -420,7 +420,7 @@ class ChangesView(View):
     """The answer to a request for changes only."""
 
     changed: list[views.VolumeItem]
-    removed: list[RemovedView]
+    removed: list[RemovedVolumeView]
 
 
 class Moved(Struct, frozen=True):
@@ -512,5 +512,5 @@ async def left_out(volumes: list[Volume], passed: list[Volume]) -> list[Key]:
     return keys
 
 
-def removed_items(keys: list[Key]) -> list[RemovedView]:
-    return [RemovedView(id=id, namespace=namespace) for namespace, id in keys]
+def removed_items(keys: list[Key]) -> list[RemovedVolumeView]:
+    return [RemovedVolumeView(id=id, namespace=namespace) for namespace, id in keys]
