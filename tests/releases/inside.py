@@ -358,7 +358,27 @@ def node_files(directory):
         stored["left"] = left_container(Path(directory), *stored["holds"])
     if feature_level() >= 14:
         stored |= {"crash": last_boot(Path(directory)), "other servers": other_servers(Path("server"))}
+    if feature_level() >= 15:
+        stored |= {"tunnel": tunnel(Path(directory), identity.id), "bare": bare_container(Path(directory))}
     json.dump(msgspec.to_builtins(stored), sys.stdout)
+
+
+def bare_container(directory):
+    """Store that a container was stopped because its volume was absent. Return that note."""
+    from volstore.hosts.node.holds.bare_containers import BareContainers, Stopped
+
+    stopped = [Stopped(module_of("Container").Container("docker", "e" * 64), ("/srv/ü",))]
+    BareContainers(directory / "bare-containers.json", tuple)._keep(stopped)
+    return stopped
+
+
+def tunnel(directory, node_id):
+    """Store a host's private key for the tunnel, and a peer. Return both."""
+    from volstore.hosts.node.replicas.tunnel_store import VERSION, Known, Stored, TunnelStore
+
+    store, peers = TunnelStore(directory, node_id), {"peer": Known("B" * 42 + "A=", "[2001:db8::2]:7800")}
+    store.store(Stored(VERSION, node_id, "A" * 43 + "=", "192.0.2.1", peers))
+    return {"private key": store.key_file().read_text(), "stored": store.stored}
 
 
 def hold_and_batch(directory):

@@ -14,12 +14,14 @@ from tests.releases.site import running
 from volstore.cli_common import contexts
 from volstore.common import other_servers
 from volstore.hosts.node.backups import batches
+from volstore.hosts.node.holds.bare_containers import BareContainers
 from volstore.hosts.node.holds.hold_store import HoldStore
 from volstore.hosts.node.holds.left_containers import LeftContainers
 from volstore.hosts.node.host import state_dir as place
 from volstore.hosts.node.host.state_dir import load_identity
 from volstore.hosts.node.last_boot import LastBoot
 from volstore.hosts.node.reconcile.record_store import RecordStore
+from volstore.hosts.node.replicas.tunnel_store import TunnelStore
 from volstore.linux.mounts.mountinfo import MountTable
 from volstore.registry.core.codec import decode, encode
 from volstore.registry.core.fsm import Fsm
@@ -34,6 +36,7 @@ WITH_COPIES_AND_BACKUPS = sorted(set(trees.RELEASES) - {"a31797f", "1db1853f", "
 WITH_HOLDS = [one for one in WITH_COPIES_AND_BACKUPS if one != "9c88811d"]
 SINCE_LEVEL_13 = [one for one in WITH_HOLDS if one != "3325e9e6"]
 SINCE_LEVEL_14 = [one for one in SINCE_LEVEL_13 if one != "92799699"]
+SINCE_LEVEL_15 = [one for one in SINCE_LEVEL_14 if one not in ("340bdfb5", "8597ea1c")]
 ALWAYS_REFUSED = "begin-job"
 """No release has a kind of job that this command could begin, so only its refusal can be recorded."""
 FILLED_SINCE = ("Hash", "AccessMode", "AttachmentMode")
@@ -193,6 +196,12 @@ def test_a_node_agent_keeps_its_identity_and_its_records(release, tmp_path, monk
         assert other_servers.read(tmp_path / "server") == expected["other servers"]
         (directory / "crashed-at").unlink()  # Now only the recorded boot can tell of a crash.
         assert [bool(LastBoot(directory, boot).attributes()) for boot in ("b", "next")] == [False, True]
+    if release in SINCE_LEVEL_15:
+        tunnel = TunnelStore(directory, found.id)
+        kept = {"private key": tunnel.key_file().read_text(), "stored": msgspec.to_builtins(tunnel.stored)}
+        assert list(losses(expected["tunnel"], kept, ())) == []
+        stopped = BareContainers(directory / "bare-containers.json", tuple)._stopped
+        assert list(losses(expected["bare"], json.loads(msgspec.json.encode(stopped)), ())) == []
 
 
 @pytest.mark.parametrize("release", WITH_FILES)
