@@ -324,7 +324,8 @@ def for_each(names: Sequence[str], act: Callable[[str], None]) -> None:
 def forget_in_bin(client: SyncClient, volume_ids: tuple[str, ...], disk: str) -> None:
     """Drop deleted or kept volumes with their secrets. Their disks stay at the plugin, and their names are free.
 
-    This is for a disk that has moved to another cluster, or whose plugin is gone.
+    This is for a disk that has moved to another cluster, or whose plugin is gone. The servers' old logs still have
+    the secrets, by default for a week, unless you run `operator compact --forget-past`.
     """
 
     def forget_one(volume_id: str) -> None:
