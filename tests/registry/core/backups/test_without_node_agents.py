@@ -4,13 +4,14 @@ from hashlib import sha256
 
 import pytest
 
+from tests.registry.core.acl.access import do_as, put_policy, put_token
 from tests.registry.core.backups.helpers import backup_of, restore, stage
 from tests.registry.core.machine import Machine, allocation, claim_volume, grant_token, volume
 from volstore.registry.backup.preview import tried, unlike_the_backup
 from volstore.registry.core.acl.commands import DeleteAclPolicy, DeleteAclToken, PutAclPolicy, PutAclRole
 from volstore.registry.core.acl.methods import PutAuthMethod, PutBindingRule
 from volstore.registry.core.acl.policy import parse_policy
-from volstore.registry.core.acl.rows import MethodConfig
+from volstore.registry.core.acl.rows import Caller, MethodConfig
 from volstore.registry.core.backups import pause
 from volstore.registry.core.backups.commands import NoteRecovery, RestoreBackup
 from volstore.registry.core.claims.allocation_commands import PutAllocations
@@ -301,3 +302,17 @@ def test_the_former_tenants_volumes_come_back_on_request(way):
     if keep_access := way == "without the new namespace":
         machine.done(DeleteNamespace("team"))
     assert keys_after(machine, backup, keep_access=keep_access) == {"db": "former", "logs": "former"}
+
+
+def test_only_a_management_token_can_make_an_allocations_lost_claim_again():
+    machine = registry("db")
+    put_policy(machine, "mounts", 'namespace "default" { policy = "write" }\nplugin { policy = "read" }')
+    put_token(machine, "scheduler", "mounts")
+    put_token(machine, "owner")
+    machine.done(NoteRecovery())
+    machine.done(PutAllocations((allocation("a1", node_id="n1"),)))
+    claim = claim_volume("default", "db", "a1", WRITE)
+    assert do_as(machine, Caller("owner"), ClaimByName("default", "db", "program", WRITE)).status == 409
+    assert [do_as(machine, Caller(name), claim).status for name in ("scheduler", "owner")] == [409, 200]
+    machine.done(PauseFailover(False))
+    assert not writes(machine, "db", "n2")

@@ -46,8 +46,7 @@ def why_no_backups(state: State) -> str:
 
 
 def why_no_claims(state: State) -> str:
-    """Return why only node agents get claims, with the cure, or "" if everybody does. Stored refusals have this
-    text."""
+    """Return why schedulers and programs get no claims, with the cure, or "". Stored refusals have this text."""
     if not only_reads(state):
         return ""
     return (

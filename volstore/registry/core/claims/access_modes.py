@@ -92,7 +92,9 @@ def check_modes(
         )
     refusal = refusal or states.claim_refusal(state, volume, allocation, command.mode)
     refusal = refusal or jump_refusal(state, volume, allocation.node_id, command.mode)
-    return refusal or rules.unknown_claims_refusal(state, allocation.node_id) or used
+    if refusal is None and (unknown := rules.unknown_claims_refusal(state)):
+        refusal = None if rules.is_vouched_for(state, allocation) else unknown
+    return refusal or used
 
 
 def in_mode(volume: Volume, used: Capability) -> Volume:

@@ -123,7 +123,7 @@ def _modes_of_use(state: State, volume: Volume, command: ClaimByName) -> Capabil
         sharing.check_disk(state, volume, stranger, command.mode)
         or rules.other_node_refusal(state, volume, stranger)
         or (rules.writers_refusal(state, volume, stranger) if command.mode == WRITE else None)
-        or rules.unknown_claims_refusal(state, stranger.node_id)
+        or rules.unknown_claims_refusal(state)
         or used
     )
 

@@ -7,6 +7,7 @@ attachments/ adds those about what nodes still have mounted.
 from __future__ import annotations
 
 from volstore.protocol import refusals
+from volstore.registry.core.acl.rows import MANAGEMENT_TYPE
 from volstore.registry.core.attachments import claiming
 from volstore.registry.core.backups import pause
 from volstore.registry.core.claims.holders import claims_of, claims_on, holders, taking_away
@@ -121,12 +122,20 @@ def terminal_refusal(allocation: Allocation) -> Refusal | None:
     )
 
 
-def unknown_claims_refusal(state: State, node_id: str) -> Refusal | None:
-    """Refuse a claim while the registry may lack the latest claims, unless a node agent runs on that node. That also
-    holds for a claim that is repeated, because the volume may have gone to somebody else in the lost time."""
-    if (why := pause.why_no_claims(state)) and state.attachments.host(node_id) is None:
-        return Refusal(409, f"unschedulable: {why}", refusals.NOT_YET)
-    return None
+def unknown_claims_refusal(state: State) -> Refusal | None:
+    """Refuse a claim while the registry may lack the latest claims. That also holds for a claim that is repeated,
+    because the volume may have gone to somebody else in the lost time."""
+    why = pause.why_no_claims(state)
+    return Refusal(409, f"unschedulable: {why}", refusals.NOT_YET) if why else None
+
+
+def is_vouched_for(state: State, allocation: Allocation) -> bool:
+    """Whether an allocation's claim is exempt from `unknown_claims_refusal`. Node agents report their mounts, and with
+    a management token the owner can make a lost claim again while its allocation goes on running."""
+    caller = state.recorder.caller
+    token = state.access.token(caller.accessor_id) if caller is not None else None
+    is_owner = token is not None and state.access.origin(token).type == MANAGEMENT_TYPE
+    return is_owner or state.attachments.host(allocation.node_id) is not None
 
 
 def other_node_refusal(state: State, volume: Volume, allocation: Allocation) -> Refusal | None:

@@ -214,8 +214,8 @@ RESTORES_SPARE_NEW_TENANTS = 15
 """A restore that keeps the present tokens changes nothing in a namespace that was made again since the backup, and
 brings back no namespace for which a later owner's rights may be left. A later owner's kept volumes go to nobody."""
 COPIES_ONLY_READ = 15
-"""A cluster that may be a copy of a running cluster writes to no backup target until it is resumed, and gives claims
-only to node agents (pause.py)."""
+"""A cluster that may be a copy of a running cluster writes to no backup target until it is resumed, and refuses the
+claims of schedulers and programs (pause.py)."""
 
 LEFT_OUT_STAYS = 15
 """A register keeps the secrets and the mount options that it leaves out."""
