@@ -55,7 +55,7 @@ def run(root, *arguments):
 
 @pytest.mark.parametrize(
     ("part", "names"),
-    [("quick", "new main"), ("slow", "heavy[a[1]] heavy[b::c] marked page"), ("nightly", "nightly")],
+    [("quick", "new main"), ("slow", "page heavy[a[1]] heavy[b::c] marked"), ("nightly", "nightly")],
 )
 def test_each_test_is_in_one_part(tmp_path, part, names):
     browser = "import missing_library" if part == "quick" else "def test_page(): pass"

@@ -115,6 +115,8 @@ async def test_three_readers_hear_every_event_once_through_twenty_kills(tmp_path
                 await until(lambda: all(reader.newest() for reader in readers), PATIENCE, "all readers hear something")
                 for kill in range(KILLS):
                     await until(partial(_led, session, nodes), PATIENCE, "a leader")
+                    # A reader that sleeps through the restarts of all three servers is rightly told of a gap.
+                    await until(_heard(readers, max(acknowledged, default=0)), PATIENCE, "readers keep up")
                     victim = nodes[chance.randrange(3)] if kill % 3 else await leader(session, nodes)
                     for _ in range(CHANGES):
                         turns.release()
@@ -130,7 +132,7 @@ async def test_three_readers_hear_every_event_once_through_twenty_kills(tmp_path
                 writing.cancel()
                 await asyncio.gather(writing, return_exceptions=True)
             last = max(acknowledged)
-            await until(lambda: all(reader.newest() >= last for reader in readers), PATIENCE, "readers catch up")
+            await until(_heard(readers, last), PATIENCE, "readers catch up")
             heard = [reader.events() for reader in readers]
             assert [reader.stop() for reader in readers] == [130, 130, 130]
     assert heard[0] == heard[1] == heard[2], [reader.complaints() for reader in readers]
@@ -138,6 +140,10 @@ async def test_three_readers_hear_every_event_once_through_twenty_kills(tmp_path
     assert indexes == sorted(set(indexes))
     assert acknowledged.items() <= set(heard[0])
     assert not any("Missed" in line for reader in readers for line in reader.lines())
+
+
+def _heard(readers, index):
+    return lambda: all(reader.newest() >= index for reader in readers)
 
 
 async def _led(session: aiohttp.ClientSession, nodes: list[Agent]) -> bool:

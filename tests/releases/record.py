@@ -115,7 +115,7 @@ def pack_stores(tree, folder, expected, archive):
 
 
 def record_histories(tree, folder, target):
-    tests = [one for one in ("tests/registry/core", "tests/core", "tests/http/endpoints") if (tree / one).exists()]
+    tests = ["tests/registry/core"]
     trees.inside(tree, tree, "histories", folder / "all", *tests, "-k", "not laws and not fuzz", timeout=3600)
     (target / "histories.xz").write_bytes(lzma.compress((folder / "all").read_bytes()))
 
@@ -131,16 +131,14 @@ def record_files(tree, folder, target):
 
 
 def record_replicas(tree, folder, target):
-    if (tree / "volstore/hosts/node/replicas").exists():
-        (folder / "expected.json").write_text(trees.inside(tree, folder, "replica_files", "."))
-        _pack(folder, target / "replicas.tar.xz")
+    (folder / "expected.json").write_text(trees.inside(tree, folder, "replica_files", "."))
+    _pack(folder, target / "replicas.tar.xz")
 
 
 def record_backups(tree, folder, target):
     """This needs root and restic."""
-    if (tree / "volstore/hosts/node/backups").exists():
-        (folder / "expected.json").write_text(json.dumps({"backups": backup_target.write(tree, folder)}))
-        _pack(folder, target / "backups.tar.xz")
+    (folder / "expected.json").write_text(json.dumps({"backups": backup_target.write(tree, folder)}))
+    _pack(folder, target / "backups.tar.xz")
 
 
 def _pack(folder, archive):

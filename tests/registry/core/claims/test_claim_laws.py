@@ -219,7 +219,7 @@ def test_no_claim_gets_stuck_once_its_node_is_gone_and_nothing_runs(mode: str, c
     for node in NODES:
         machine.do(SetNodeStatus(node, "down"))
     for id in IDS:
-        machine.do(_reported(id, "lost"))
+        machine.do(_reported(id, "failed"))  # A lost allocation may still run.
     machine.measured().pass_(3_660)
     for _ in range(2):  # one sweep takes the nodes, the next one the rest
         for found in abandoned(machine.state, 3_600, 100):
