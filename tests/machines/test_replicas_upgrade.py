@@ -10,7 +10,7 @@ from tests.machines.cluster import Cluster
 from tests.machines.lab import Lab, at_once
 from tests.machines.replicas import PATH, VOLUME, Replicas
 from tests.machines.test_replicas_room import taken
-from tests.process.builds import LAST_RELEASE
+from tests.process.builds import PREVIOUS_RELEASE
 from tests.releases.trees import check_out
 
 _SWITCH = "sed -i '1c {}' /opt/volstore/lib/*/site-packages/lab.pth; sync"
@@ -110,7 +110,7 @@ def test_an_upgrade_from_0_5_0_copies_nothing_whole_and_protects_the_attached_co
 
 
 def test_the_writer_outlasts_each_upgrade_and_fails_over_between_the_releases(guest_image, tmp_path):
-    with running_release(LAST_RELEASE, guest_image, tmp_path) as replicas:
+    with running_release(PREVIOUS_RELEASE, guest_image, tmp_path) as replicas:
         holder, other = hosts = replicas.settle()
         run = replicas.writes(holder)
         upgrade(replicas, holder)
@@ -131,7 +131,7 @@ def test_the_writer_outlasts_each_upgrade_and_fails_over_between_the_releases(gu
 
 
 def test_volumes_wait_for_the_firewalls_rule_and_then_move_into_the_tunnel_unnoticed(guest_image, tmp_path):
-    with running_release(LAST_RELEASE, guest_image, tmp_path, with_firewall=True) as replicas:
+    with running_release(PREVIOUS_RELEASE, guest_image, tmp_path, with_firewall=True) as replicas:
         holder, _ = hosts = replicas.settle()
         second = replicas.create("second", hosts)
         run, before = replicas.writes(holder), [replicas.whole_resyncs(host) for host in hosts]
@@ -166,7 +166,7 @@ def test_volumes_wait_for_the_firewalls_rule_and_then_move_into_the_tunnel_unnot
 
 
 def test_a_move_into_the_tunnel_outlasts_a_power_cut_and_works_inside_the_owners_wireguard(guest_image, tmp_path):
-    with running_release(LAST_RELEASE, guest_image, tmp_path, with_vpn=True) as replicas:
+    with running_release(PREVIOUS_RELEASE, guest_image, tmp_path, with_vpn=True) as replicas:
         holder, other = replicas.settle()
         upgrade_server(replicas.cluster)
         upgrade(replicas, other)

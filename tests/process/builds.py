@@ -41,6 +41,7 @@ VERSION = tomllib.loads((HERE / "pyproject.toml").read_text())["project"]["versi
 FIRST_RELEASE, LAST_RELEASE = RELEASES[0].commit, RELEASES[-1].commit
 OLDER_RELEASES = [one.commit for one in RELEASES if one.version != VERSION]
 """The releases from which this tree is an upgrade. The last release is left out while this tree is that release."""
+PREVIOUS_RELEASE = OLDER_RELEASES[-1]
 PEERS = [one.commit for one in RELEASES if one.commit in OLDER_RELEASES and one.level >= FLOOR]
 """The older releases that may run beside this tree."""
 TOO_OLD = [one.commit for one in RELEASES if one.level < FLOOR]

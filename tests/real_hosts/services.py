@@ -8,7 +8,7 @@ import shutil
 
 import pytest
 
-from tests.process.builds import LAST_RELEASE, release
+from tests.process.builds import PREVIOUS_RELEASE, release
 from tests.real_hosts.lab import until
 from tests.real_hosts.project import install_compose
 
@@ -82,7 +82,7 @@ class Service:
     def install_with_last_release(self, command):
         """The units then run today's code, as after an upgrade."""
         if not (self.lab.shared / "release").exists():
-            shutil.copytree(release(LAST_RELEASE), self.lab.shared / "release", symlinks=True)
+            shutil.copytree(release(PREVIOUS_RELEASE), self.lab.shared / "release", symlinks=True)
         typed = f"PYTHONPATH=/srv/shared/release volstore service install {self.name} {self.path} -- {command}"
         for host in self.hosts:
             self.type(host, typed)

@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 from tests.invitations import with_tokens
-from tests.process.builds import OLDER_RELEASES
+from tests.process.builds import PREVIOUS_RELEASE
 from tests.real_hosts.helpers import typed
 from tests.real_hosts.host import CHECKOUT
 from tests.real_hosts.lab import until
@@ -41,7 +41,7 @@ def pull(clone):
 
 
 def test_an_install_by_pip_is_upgraded_while_a_volume_is_in_use(lab, tmp_path):
-    clone = check_out(OLDER_RELEASES[-1], tmp_path / "clone")
+    clone = check_out(PREVIOUS_RELEASE, tmp_path / "clone")
     host = lab.host("h1", binds={clone: "/root/clone"})
     without_volstore(host)
     host.sh(f"{_WITHOUT_INDEX}; /opt/volstore/bin/pip install .")

@@ -10,7 +10,7 @@ import time
 
 import pytest
 
-from tests.process.builds import LAST_RELEASE, release
+from tests.process.builds import PREVIOUS_RELEASE, release
 from tests.real_hosts import wrecks
 from tests.real_hosts.lab import until
 from tests.real_hosts.services import hosts, service
@@ -195,7 +195,7 @@ def test_the_owner_can_stop_docker_on_the_holder_and_install_refuses_a_docker_th
 
 def test_a_unit_of_the_last_release_does_not_differ_from_a_new_unit_with_the_same_script(hosts, service):
     a, b = hosts
-    shutil.copytree(release(LAST_RELEASE), service.lab.shared / "release", symlinks=True, dirs_exist_ok=True)
+    shutil.copytree(release(PREVIOUS_RELEASE), service.lab.shared / "release", symlinks=True, dirs_exist_ok=True)
     a.write(
         f"/etc/systemd/system/{service.unit}.service.d/old.conf",
         "[Service]\nEnvironment=PYTHONPATH=/srv/shared/release",

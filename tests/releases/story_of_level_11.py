@@ -8,6 +8,7 @@ import itertools
 import json
 
 import inside
+from msgspec.structs import replace
 from story import HOUR, node, uuid
 from story_of_level_9 import MIB, ONE_WRITER, create, named, running, work
 
@@ -174,8 +175,12 @@ async def replicas(do):
     await work(do)
     # From here on, the leader may begin to read the backup target. Level 12 answers that job, which `work` would fail.
     await do("note-recovery-v2")
+    stored = pair()
+    if "move-into-tunnel" in do.kinds:  # The hosts recall a pair outside the tunnel, which level 12's chapter moves.
+        plain = tuple(replace(copy, address=f"192.0.2.{number}") for number, copy in enumerate(stored.copies, 1))
+        stored = replace(stored, copies=plain, epoch=stored.epoch + 1)
     for node_id in (first, second):
-        await do("recall-pair", **disk, node_id=node_id, since=do.state.unbroken_since, pair=pair())
+        await do("recall-pair", **disk, node_id=node_id, since=do.state.unbroken_since, pair=stored)
     for host in list(do.state.attachments.hosts):
         await do.report("report-host", host.id)
     await do("confirm-hosts")

@@ -23,6 +23,12 @@ async def tell(do):
     await do("report-call", id=create.id, attempt=create.attempt, code="INVALID_ARGUMENT")
     for node_id, request in ((FIRST, "resync"), (SECOND, "in-step"), (FIRST, "in-step")):
         await ask(do, node_id, request)
+    if "move-into-tunnel" in do.kinds:
+        from volstore.protocol.tunnel import is_inside
+
+        # The leader may have been quicker, so only the result counts.
+        await do.attempt("move-into-tunnel", **DISK, epoch=do.state.replicas.get((PLUGIN, "twice")).pair.epoch)
+        assert all(is_inside(copy.address) for copy in do.state.replicas.get((PLUGIN, "twice")).pair.copies)
     for copy in do.state.replicas.get((PLUGIN, "twice")).pair.copies:
         await do("report-copy-checks", node_id=copy.node_id, checks=[{"copy_id": copy.id, "mark": 2**34 + 1}])
     await do("compare-copies", **DISK)

@@ -8,14 +8,14 @@ from functools import cache
 import pytest
 
 from tests.hosts.csi.world import needs_root
-from tests.process.builds import LAST_RELEASE, release
+from tests.process.builds import PREVIOUS_RELEASE, release
 from tests.releases import trees
 from tests.releases.site import QUOTA, running
 
 pytestmark = [
     needs_root,
     pytest.mark.xdist_group("programs"),
-    pytest.mark.parametrize("commit", [LAST_RELEASE, "here"]),
+    pytest.mark.parametrize("commit", [PREVIOUS_RELEASE, "here"]),
 ]
 
 WRITABLE = {"RequestedCapabilities": [{"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}]}

@@ -5,13 +5,12 @@ import subprocess
 import sys
 from contextlib import contextmanager
 
-from tests.process.builds import RELEASES, release
+from tests.process.builds import PREVIOUS_RELEASE, release
 from tests.registry.backup.storage import bucket
 from tests.releases import trees
 from volstore.registry.backup.archive import unpack
 from volstore.registry.backup.destinations import destination_at
 
-LAST = RELEASES[-1].commit
 NODES = [f"0000000{number}-1111-2222-3333-000000000001" for number in (1, 2)]
 GUARDED = ("--name", "s1", "--acl-enabled", "--min-heartbeat-ttl", "1h")
 
@@ -74,7 +73,7 @@ def registry(folder, *flags, tree=trees.HERE, token=""):
 
 
 def test_an_upgraded_cluster_keeps_its_tokens_and_claims_and_refuses_a_strangers_backup(tmp_path):
-    with registry(tmp_path / "ours", tree=release(LAST)) as old:
+    with registry(tmp_path / "ours", tree=release(PREVIOUS_RELEASE)) as old:
         old.add("db")
         revoked = old.done("PUT", "/v1/acl/token", {"Name": "ann", "Type": "management"})
         old.done("PUT", "/v1/namespace/prod", {"Name": "prod"})
@@ -108,7 +107,7 @@ def test_an_upgraded_cluster_keeps_its_tokens_and_claims_and_refuses_a_strangers
 
 def test_a_recovered_copy_saves_nothing_until_it_is_resumed_and_takes_its_own_backups(tmp_path):
     place, folder = destination_at(str(tmp_path)), tmp_path / "copy"
-    with registry(tmp_path / "real", tree=release(LAST)) as real:
+    with registry(tmp_path / "real", tree=release(PREVIOUS_RELEASE)) as real:
         real.add("db")
         revoked = real.done("PUT", "/v1/acl/token", {"Name": "ann", "Type": "management"})
         backup = real.save(tmp_path / "real" / "own.snap")
@@ -132,7 +131,7 @@ def test_an_upgraded_cluster_without_a_key_uploads_nothing_until_it_has_one(tmp_
     with bucket(monkeypatch) as name:
         place = destination_at(f"s3://{name}/main")
         settings.write_text(f'backup_to = "s3://{name}/main"\n')
-        with registry(tmp_path, "--config", settings, tree=release(LAST)) as old:
+        with registry(tmp_path, "--config", settings, tree=release(PREVIOUS_RELEASE)) as old:
             old.server.wait_until(place.kept)
         place.remove(place.kept()[0].name)
         with registry(tmp_path, "--config", settings, token=old.token) as ours:
@@ -154,7 +153,7 @@ def test_encrypted_data_gives_only_encrypted_backups_whose_date_outlasts_a_resta
     settings, file = tmp_path / "volstore.toml", tmp_path / "a.snap"
     trees.volstore(trees.HERE, tmp_path, "keys", "create", "data.keys")
     settings.write_text(f'encryption_key_file = "{tmp_path}/data.keys"\n')
-    with registry(tmp_path, "--config", settings, tree=release(LAST)) as old:
+    with registry(tmp_path, "--config", settings, tree=release(PREVIOUS_RELEASE)) as old:
         old.add("db")
     with registry(tmp_path, "--config", settings, token=old.token) as ours:
         ours.wait_for_problem("no registry backup is made by s1")

@@ -11,7 +11,7 @@ from tests.hosts.csi.world import needs_root
 from tests.hosts.csi.world import until as wait_until
 from tests.process import builds
 from tests.process.agents import PLUGIN, digests_agree, get, until, volume
-from tests.process.builds import LAST_RELEASE, PEERS, release, this_build, with_a_new_fact
+from tests.process.builds import PEERS, PREVIOUS_RELEASE, release, this_build, with_a_new_fact
 from tests.process.clusters import calm, loaded, more, quiet, registered
 from tests.process.upgrades import cluster, started, turned
 from tests.releases import trees
@@ -229,7 +229,7 @@ async def test_an_upgrade_within_one_level_can_be_undone_on_every_server_and_nod
 @pytest.mark.timeout(900)
 async def test_a_server_with_a_new_fact_runs_beside_two_of_the_last_release(tmp_path):
     new = with_a_new_fact()
-    async with cluster(tmp_path, release(LAST_RELEASE), 3) as (servers, session):
+    async with cluster(tmp_path, release(PREVIOUS_RELEASE), 3) as (servers, session):
 
         async def write(path, body):
             async with session.put(f"{servers[0].url}/v1/volume/csi/{path}", json=body) as answer:

@@ -201,7 +201,7 @@ def test_a_node_agent_keeps_its_identity_and_its_records(release, tmp_path, monk
         kept = {"private key": tunnel.key_file().read_text(), "stored": msgspec.to_builtins(tunnel.stored)}
         assert list(losses(expected["tunnel"], kept, ())) == []
         stopped = BareContainers(directory / "bare-containers.json", tuple)._stopped
-        assert list(losses(expected["bare"], json.loads(msgspec.json.encode(stopped)), ())) == []
+        assert list(losses(expected["bare"], json.loads(msgspec.json.encode(stopped)), (), "bare")) == []
 
 
 @pytest.mark.parametrize("release", WITH_FILES)

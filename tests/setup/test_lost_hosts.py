@@ -11,7 +11,7 @@ import pytest
 
 from tests.hosts.csi.world import needs_root
 from tests.invitations import with_tokens
-from tests.process.builds import OLDER_RELEASES
+from tests.process.builds import PREVIOUS_RELEASE
 from tests.process.sites import a_site, node_body
 from tests.releases.trees import check_out
 from volstore.cli.operator import host_restart
@@ -39,7 +39,7 @@ def site():
 @pytest.fixture
 def older_site(tmp_path):
     """Its servers run the previous release until they are restarted."""
-    with three_servers(PYTHONPATH=str(check_out(OLDER_RELEASES[-1], tmp_path, "volstore", "cluster"))) as site:
+    with three_servers(PYTHONPATH=str(check_out(PREVIOUS_RELEASE, tmp_path, "volstore", "cluster"))) as site:
         del site.variables["PYTHONPATH"]
         yield site
 

@@ -16,7 +16,7 @@ from tests.hosts.csi.driver import Fault
 from tests.hosts.csi.world import PLUGIN, needs_root, until
 from tests.hosts.node.frontends.helpers import steps
 from tests.hosts.run.runs import pair, resumed_without_servers, service  # noqa: F401  # fixtures
-from tests.process.builds import LAST_RELEASE, release
+from tests.process.builds import PREVIOUS_RELEASE, release
 from volstore.hosts.node.holds.hold_users import process
 
 pytestmark = needs_root
@@ -414,7 +414,7 @@ def test_a_failed_job_with_two_volumes_does_not_keep_the_service_from_starting(p
 
 
 def test_a_run_of_the_last_release_and_a_node_agent_of_it_take_turns_with_this_one(pair, service):
-    a, old = pair[0], release(LAST_RELEASE)
+    a, old = pair[0], release(PREVIOUS_RELEASE)
     c = service.fleet.host("c")
     c.start_driver()
     flags = {"address": service.fleet.servers[0].url, "plugin": f"{PLUGIN}={c.driver_settings.socket}", "name": "c"}

@@ -19,7 +19,7 @@ from tests.machines.disks import USUAL
 from tests.machines.lab import Lab, at_once
 from tests.machines.pools import PoolFile, SpareDisk
 from tests.machines.three_hosts import DATA, IMAGE, SHARED_DISK
-from tests.process.builds import LAST_RELEASE, RELEASES
+from tests.process.builds import PREVIOUS_RELEASE, RELEASES
 
 SERVICES = {"pg": ("pg", "wal"), "ledger": ("ledger",)}
 """The volumes of each service. The holder has each volume at /srv/NAME."""
@@ -88,7 +88,8 @@ def storage_of(host):
 
 
 def _install_release(*hosts):
-    at_once(*(partial(prepare_host, host, package.of_release(LAST_RELEASE, RELEASES[-1].version)) for host in hosts))
+    (version,) = (one.version for one in RELEASES if one.commit == PREVIOUS_RELEASE)
+    at_once(*(partial(prepare_host, host, package.of_release(PREVIOUS_RELEASE, version)) for host in hosts))
 
 
 def _make_cluster(a, b, c):
