@@ -35,6 +35,7 @@ RELEASES = (
     Release("0.6.0", "92799699", 13),
     Release("0.7.0", "340bdfb5", 14),
     Release("0.7.1", "8597ea1c", 14),
+    Release("0.8.0", "b7279a16", 15),
 )
 """All releases, oldest first. A release may have the same feature level as its predecessor."""
 VERSION = tomllib.loads((HERE / "pyproject.toml").read_text())["project"]["version"]
