@@ -52,8 +52,8 @@ BUDGETS = {
     "register": 1_097_000,
     "register, client token": 1_185_000,
 }
-"""The most instructions for one request, with 32 clients and Debian 12's Python on x86-64. Each budget is about 4%
-above the measured count. Lower a budget when a change saves work."""
+"""The most instructions for one request, with 32 clients on x86-64. Each budget is 6 to 9% above the count with
+Python 3.15.1. Lower a budget when a change saves work."""
 _CLIENTS = 32
 _ROUNDS, _EACH = 3, 256
 _BATCHES, _BATCH = 4, 1_000
