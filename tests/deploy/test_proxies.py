@@ -18,6 +18,7 @@ from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, suppress
 
 import aiohttp
 import pytest
+from aiohttp import web
 
 from tests.deploy.application import Application
 from tests.deploy.machines import ROOT, Machines, NoMachines
@@ -38,7 +39,7 @@ _EACH = 6
 _FAILURES = (aiohttp.ClientError, ssl.SSLError)
 
 
-def _commands(folder):
+def _commands(folder, edit):
     """Writes each proxy's file, with this test's ports and certificates, and yields the command that runs it."""
     ca, pem = folder / "cluster/tls/ca.pem", folder / "proxy.pem"
     pem.write_bytes(b"".join(file.read_bytes() for file in sorted(ca.parent.glob("server-proxy*.pem"), reverse=True)))
@@ -52,7 +53,7 @@ def _commands(folder):
         if "leader" in name:
             text, count = re.subn(r"# (acl|use-server) ", r"\1 ", text)
             assert count == 4
-        file.write_text(text)
+        file.write_text(edit(text))
         yield (
             ["caddy", "run", "--adapter", "caddyfile", "--config", file] if name == "caddy" else ["haproxy", "-f", file]
         )
@@ -78,10 +79,10 @@ def site(tmp_path_factory):
 
 
 @asynccontextmanager
-async def proxies(site):
+async def proxies(site, edit=str):
     """Each test gets new proxies, because an earlier test's blocking queries would unbalance them."""
     with ExitStack() as stack, (site.folder / "proxies.log").open("w") as log:
-        for command in _commands(site.folder):
+        for command in _commands(site.folder, edit):
             proxy = subprocess.Popen([*site.here(), *command], env=site.environment, stdout=log, stderr=log)  # noqa: ASYNC220
             stack.enter_context(proxy)
             stack.callback(proxy.kill)
@@ -263,6 +264,56 @@ def test_a_planned_transfer_of_leadership_breaks_no_request(site):
         return clients.failures
 
     assert site.run(main()) == []
+
+
+class StandIn:
+    """Answers for all servers, so that a test can make an election last until Caddy's checks have seen it."""
+
+    def __init__(self):
+        self.has_leader, self.checks, self.writes = False, 0, []
+
+    async def answer(self, request):
+        if request.path == "/v1/agent/health/ready":
+            self.checks += 1
+            return web.Response(status=200 if self.has_leader else 503)
+        self.writes.append(body := await request.text())
+        if not body:  # Caddy could send only a write without a body again.
+            request.transport.abort()
+        return web.Response()
+
+
+@pytest.mark.parametrize("path", ["volume/csi/db", "volume/csi/db/create"])
+def test_caddy_holds_a_write_during_an_election_and_repeats_none_that_has_reached_a_server(site, path):
+    """Caddy checks all servers at the same moment, so even a short election can fail them all."""
+    servers = StandIn()
+
+    def to_the_stand_in(text):
+        return re.sub(r"https://10\.0\.0\.\d:4646", f"https://{_OWN}:4646", text)
+
+    async def main():
+        trusting = ssl.create_default_context(cafile=site.folder / "cluster/tls/ca.pem")
+        serving = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+        async with AsyncExitStack() as stack:
+            await stack.enter_async_context(proxies(site, to_the_stand_in))
+            serving.load_cert_chain(site.folder / "proxy.pem")
+            await (runner := web.ServerRunner(web.Server(servers.answer))).setup()
+            stack.push_async_callback(runner.cleanup)
+            await web.TCPSite(runner, _OWN, 4646, ssl_context=serving).start()
+            session = await stack.enter_async_context(aiohttp.ClientSession(middlewares=[_only_once]))
+
+            async def write(text):
+                async with session.put(f"https://{_OWN}:{PORTS['caddy']}/v1/{path}", data=text, ssl=trusting) as answer:
+                    return answer.status
+
+            a_round = 2 * len(SERVERS)  # Each of the file's two routes has its own checks.
+            await until(lambda: servers.checks >= 2 * a_round, what="Caddy's checks")
+            held, seen = asyncio.create_task(write("held")), servers.checks
+            await until(lambda: servers.checks >= seen + a_round, what="Caddy's next checks")
+            servers.has_leader = True
+            return await held, await write("")
+
+    assert site.run(main()) == (200, 502)
+    assert servers.writes == ["held", ""]
 
 
 @pytest.mark.parametrize("silence", [Machines.paused, Machines.unplugged, Machines.cut_off], ids=lambda f: f.__name__)
