@@ -1,11 +1,13 @@
 """Chooses the files of heavy tests that `.ci/run` leaves out. The choice depends only on git's history.
 
-A file's heavy tests run if the file is in `ALWAYS`, if a recent commit affects its folder, or if the file has its turn.
+A file's heavy tests run if the file is in `ALWAYS`, if it has its turn, or if a recent commit affects its folder. On
+a slow machine, all tests together come close to CI's limit of 90 minutes, so the affected files must fit into `BUDGET`.
 `python -m tests.selection` prints an `--ignore` for each other file, so a test that this module doesn't know runs.
 """
 
 import subprocess
 import sys
+from itertools import accumulate
 from pathlib import Path
 from zlib import crc32
 
@@ -17,6 +19,10 @@ ROOT = Path(__file__).parents[1]
 TURNS = 4
 RECENT_HOURS, RECENT_COMMITS = 8, 5
 """CI sees only the last commit of a push. So the working day before that commit counts, and at least a few commits."""
+BUDGET = 2700
+"""Seconds for the heavy tests outside `ALWAYS`."""
+SECONDS_IN, SECONDS_ELSEWHERE = {"machines": 190, "real_hosts": 36}, 6
+"""What a file adds to a run: the time of its stage on two cores of a Xeon at 2 GHz, divided by the stage's files."""
 
 ALWAYS = {
     "tests/releases/test_stored.py",  # What any release has stored opens whole.
@@ -117,7 +123,27 @@ def runs(file, affected, turn):
         return True  # Nothing says what these tests are about.
     its_own = (f"tests/{folder}/", f"volstore/{folder}/", *CODE_OF.get(folder, ()), *USED_BY_ALL)
     is_affected = module_of(file) in affected or any(path.startswith(its_own) for path in affected)
-    return file in ALWAYS or is_affected or crc32(file.encode()) % TURNS == turn
+    return file in ALWAYS or is_affected or turns_until(file, turn) == 0
+
+
+def turns_until(file, turn):
+    return (crc32(file.encode()) - turn) % TURNS
+
+
+def seconds_of(file):
+    return 0 if file in ALWAYS else SECONDS_IN.get(folder_of(file), SECONDS_ELSEWHERE)
+
+
+def within_budget(files, affected, turn):
+    """Return those of the files that fit into the budget. The files that have their turn come first, so that none waits
+    for ever. Next come the files that have changed, or that import a changed module themselves."""
+
+    def rank(file):
+        wait, is_near = turns_until(file, turn), file in affected or module_of(file) in affected
+        return seconds_of(file) > 0, wait > 0, not is_near, wait, crc32(file.encode())
+
+    ranked = sorted(files, key=rank)
+    return {file for file, total in zip(ranked, accumulate(map(seconds_of, ranked)), strict=True) if total <= BUDGET}
 
 
 def imports():
@@ -127,4 +153,8 @@ def imports():
 if __name__ == "__main__":
     affected = with_importers(recently_changed(ROOT), imports())
     turn = len(git(ROOT, "rev-list", "HEAD")) % TURNS
-    sys.stdout.writelines(f"--ignore={file}\n" for file in heavy_files() if not runs(file, affected, turn))
+    wanted = {file for file in heavy_files() if runs(file, affected, turn)}
+    chosen = within_budget(wanted, affected, turn)
+    if chosen != wanted:
+        sys.stderr.write(f"{len(wanted - chosen)} affected files don't fit into this run. `.ci/run --all` runs them.\n")
+    sys.stdout.writelines(f"--ignore={file}\n" for file in heavy_files() if file not in chosen)

@@ -54,6 +54,16 @@ def test_without_any_change_each_file_has_a_turn_and_the_named_files_have_all():
     assert {turns.get(file, TURNS) for file in ALWAYS} == {TURNS}
 
 
+@pytest.mark.parametrize("turn", range(TURNS))
+def test_a_change_that_affects_everything_fills_the_budget_and_displaces_no_file_that_must_run(graph, turn):
+    files, near = set(selection.heavy_files()), {"tests/cli/test_help.py", "tests/real_hosts/test_fstab.py"}
+    affected = selection.with_importers({"requirements.lock", *near}, graph)
+    chosen = selection.within_budget(files, affected, turn)
+    seconds = sum(map(selection.seconds_of, chosen))
+    assert selection.BUDGET - max(selection.SECONDS_IN.values()) < seconds <= selection.BUDGET
+    assert near | {file for file in files if file in ALWAYS or selection.turns_until(file, turn) == 0} <= chosen
+
+
 def test_every_named_path_exists():
     named = [*ALWAYS, *selection.USED_BY_ALL]
     for folder, code in selection.CODE_OF.items():
