@@ -33,7 +33,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: backup
-              image: volstore:0.8.0
+              image: volstore:0.9.0
               command: [/bin/sh, -ec]
               args:
                 - |

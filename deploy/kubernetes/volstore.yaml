@@ -102,7 +102,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: volstore}
       containers:
         - name: volstore
-          image: volstore:0.8.0
+          image: volstore:0.9.0
           ports:
             - {name: http, containerPort: 4646}
             - {name: raft, containerPort: 4647}
