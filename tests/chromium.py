@@ -1,7 +1,5 @@
 """The Chromium that is installed, which Playwright drives for the tests of the console and of the drill report."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterator

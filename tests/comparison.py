@@ -3,8 +3,6 @@
 The recordings declare the deviations. `INSTEAD` has our answer for each.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

@@ -6,8 +6,6 @@ A request is a program and a wish, in JSON, with a socket for the answer. The wi
 and directory, and brings two files for output; the answer is a process ID. The wish for an exit code is that ID.
 """
 
-from __future__ import annotations
-
 import atexit
 import gc
 import importlib

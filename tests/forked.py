@@ -4,8 +4,6 @@ The whole program runs in a process of its own, with its own arguments, environm
 parent that has only imported its libraries (`tests.fork_parents`).
 """
 
-from __future__ import annotations
-
 import atexit
 import json
 import os

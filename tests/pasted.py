@@ -6,8 +6,6 @@ A block after `<!-- not run: REASON -->` is left out. `python -m tests.pasted GU
 commands answer at a running node, to paste it there.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Runs the list of checks on a bare state."""
 
-from __future__ import annotations
-
 from volstore.registry.api.health import checks
 from volstore.registry.api.health.flapping import Flapping
 from volstore.registry.api.health.report import limited

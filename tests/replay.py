@@ -4,8 +4,6 @@
 steps of kinds that aren't known here are given to `others`, or left out.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """The steps of a recorded story that Nomad takes by internal calls and we by HTTP: allocations and claims."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

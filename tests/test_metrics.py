@@ -1,7 +1,5 @@
 """A program's own series, in the servers' two forms."""
 
-from __future__ import annotations
-
 from volstore.metrics import as_json, as_text, counter, gauge
 
 FAMILIES = [gauge("disk_free", "Free", 2, pool="a"), counter("runs", "Runs", 3)]

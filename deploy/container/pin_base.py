@@ -1,7 +1,5 @@
 """Writes the present digest of the image's base into the Containerfile. `make lock` runs it; it needs `skopeo`."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import subprocess

@@ -12,8 +12,6 @@ an address also works when s1 is down. If you use a context of your own, that co
 With --secure, `volstore setup` makes the servers, with TLS and access control, and as root also a node.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shlex

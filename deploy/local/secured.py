@@ -3,8 +3,6 @@
 Each "machine" is a directory. The node is left out without root.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -4,8 +4,6 @@ Some libraries are compiled, so the package is for the version of Python that bu
 Python, so debian/preinst looks for it on the host, and links /opt/volstore/python to it.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The manual page of the command line, from the commands' own help: `python manual.py > volstore.1`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from importlib.metadata import version
 

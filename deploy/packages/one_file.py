@@ -3,8 +3,6 @@
 It is for machines of this kind, with the version of Python that builds it: some libraries are compiled.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`make dist`: the wheel and the sdist. The same commit gives the same bytes, wherever and whenever they are built."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import os

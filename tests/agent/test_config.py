@@ -1,7 +1,5 @@
 """The agent's configuration: the precedence of sources, and the error for every mistake."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -4,8 +4,6 @@ A missed budget is printed, but is no failure: other work on the machine affects
 ends its part with an error. The other parts still run, and the exit code is 1.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import resource

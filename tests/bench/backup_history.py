@@ -5,8 +5,6 @@ changes between two backups, so that no two share a directory, which is the wors
 the earlier backups, and so they lack their tiny records. Needs restic.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import resource

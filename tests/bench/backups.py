@@ -5,8 +5,6 @@ time of its command, from a shell. By hand, restic also makes its repository bef
 after each backup, verifies a restore, and is followed by a sync, because volstore does all that too.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import statistics

@@ -3,8 +3,6 @@
 No change to volstore's own code can make a request cheaper than it is here.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

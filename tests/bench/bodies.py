@@ -1,7 +1,5 @@
 """The body that the benches register: as Nomad's Go client marshals it, with all fields in its order."""
 
-from __future__ import annotations
-
 import json
 
 NOTHING_COMPUTED = {

@@ -7,8 +7,6 @@ the lists and the reads, and for a node that was restarted after one list. With 
 leader writes a snapshot of it all, and their slowest request is printed.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -1,7 +1,5 @@
 """Keeps this machine's cores and a disk busy, as the services beside a server do."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import time

@@ -6,8 +6,6 @@ It catches up once from the leader's log, and once from a snapshot. The time cou
 until it shows the last write that it missed.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -1,7 +1,5 @@
 """Certificates for both peers' mutual TLS between nodes, made as `volstore tls` makes them."""
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,8 +1,6 @@
 """A move and a power cut of the manual's Compose project, with real systemd and Docker
 (tests/real_hosts/project.py)."""
 
-from __future__ import annotations
-
 import json
 import statistics
 import tempfile

@@ -3,8 +3,6 @@
 wrk sends the same request for a set time. Comparing costs per request needs a set number of varying requests.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import time

@@ -3,8 +3,6 @@
 As root, on a host of tests/real_hosts with one server. The times include those of the driver, which is `plugin dir`.
 """
 
-from __future__ import annotations
-
 import statistics
 import sys
 import tempfile

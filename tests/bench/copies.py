@@ -4,8 +4,6 @@ Both run in turns on an ext4 file system that is made for the run, with the sour
 the disk when it is reported, so `cp -a` is followed by a sync. The time of `cp -a` without that sync is noted too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import statistics

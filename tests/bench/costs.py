@@ -11,8 +11,6 @@ the most memory that was held at a time, the body's own included, of the body th
 above the budget, or with an internal error, is marked, and the program fails.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

@@ -3,8 +3,6 @@
 Besides the driver's call, each create makes two changes in the registry.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

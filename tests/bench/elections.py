@@ -10,8 +10,6 @@ it at the usual priority, because the installed unit gives a server no higher pr
 `waiters` runs one cluster at a time. Its leader answers thousands of blocking queries at once, ten times.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

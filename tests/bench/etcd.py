@@ -1,7 +1,5 @@
 """Three etcd members on loopback, with TLS and real syncs as volstore's servers have, but without access control."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterable, Iterator

@@ -8,8 +8,6 @@ everything that was acknowledged is looked for, and all nodes must come to the s
 lost.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

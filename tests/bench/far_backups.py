@@ -5,8 +5,6 @@ This runs the node agent's jobs without servers or mounts. The earlier backups a
 rclone.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

@@ -17,8 +17,6 @@ The machine doesn't carry the load if a request is refused, a node is marked dow
 than 300 times as long as the median claim before the load. The bench then fails, and says what happened on the servers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

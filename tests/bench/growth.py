@@ -5,8 +5,6 @@ node's processor time for each, as that excludes other processes. Each volume is
 size, so that cached answers help equally.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

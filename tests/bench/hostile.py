@@ -10,8 +10,6 @@ that nobody else wants, as an attacker's machine would take none of the node's. 
 volumes, and 48 attackers list them, each time with another page size.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

@@ -1,7 +1,5 @@
 """A planned move, and the failover from a dead host or from dead storage, as `volstore drill` measures them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -3,8 +3,6 @@
 All clusters of one process share a certificate authority and a management token.
 """
 
-from __future__ import annotations
-
 import atexit
 import shutil
 import ssl

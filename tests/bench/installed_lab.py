@@ -1,8 +1,6 @@
 """The lab of tests/real_hosts, whose server has the time-outs, TLS and access control that `volstore setup`
 installs."""
 
-from __future__ import annotations
-
 import uuid
 
 from tests.bench.installed import NODE_RULES

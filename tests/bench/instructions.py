@@ -11,8 +11,6 @@ lowest is shown. Needs Debian's package valgrind.
 The exit code is 1 if a request takes more instructions than its budget.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

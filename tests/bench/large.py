@@ -1,7 +1,5 @@
 """The rows about 100,000 volumes, thousands of waiting clients, and lost leaders."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from statistics import median

@@ -7,8 +7,6 @@ volumes of the largest size. 10,000 nodes run one plugin, and claim one volume.
 Each figure is processor time as a multiple of that of the reference work in `costs`, and is the least of three tries.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

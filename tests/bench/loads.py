@@ -1,8 +1,6 @@
 """Load generators with one request at a time for each client. Each returns `per_s`, `p50_ms` and `p99_ms`, and raises
 RuntimeError if a request fails."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -6,8 +6,6 @@ the plugin has measured them all, and then alone again. The large volumes wait o
 turn, so that the plugin can't measure them earlier.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import statistics

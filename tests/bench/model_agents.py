@@ -1,7 +1,5 @@
 """Node agents without hosts: they speak the agents' routes, and a model is their driver."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

@@ -8,8 +8,6 @@ Reading the kernel's table of mounts costs more on a host with many mounts. So w
 the node agent reads that table and reports to the servers less often.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

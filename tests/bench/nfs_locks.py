@@ -4,8 +4,6 @@
 the export as the plugin does, without a node agent, so the figures show the NFS server's delay alone.
 """
 
-from __future__ import annotations
-
 import time
 from functools import partial
 

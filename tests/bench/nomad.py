@@ -3,8 +3,6 @@
 Nomad registers volumes only for a plugin that runs, so a client runs `volstore plugin dir` as a job.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

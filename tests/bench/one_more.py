@@ -4,8 +4,6 @@ The server is in this process, without a log or sockets. The figure is the proce
 they wake: the median of `TIMES`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

@@ -3,8 +3,6 @@
 It speaks just enough HTTP, on bare connections: the generator shares its cores with the nodes that it measures.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """What the parts of the bench are told."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

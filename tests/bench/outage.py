@@ -8,8 +8,6 @@ volstore and etcdctl get all three addresses, beginning with the leader's. The `
 and would never get an answer at the failed server. So it gets a follower's address, which is its best case.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

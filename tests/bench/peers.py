@@ -5,8 +5,6 @@ the *plain* rows, which have clusters of their own. A command carries about 400 
 get their load in turn, so that a ratio holds when the machine's speed drifts. Figures are medians of the rounds.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import signal

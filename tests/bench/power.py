@@ -1,7 +1,5 @@
 """A file system that can lose its power: ext4 on a loop device, shut down with its cache unwritten. Needs root."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import struct

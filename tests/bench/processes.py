@@ -1,7 +1,5 @@
 """The processor time and memory of processes, as the kernel counts them."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable
 from pathlib import Path

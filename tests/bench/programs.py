@@ -1,7 +1,5 @@
 """The programs of others that the benches need: found, or installed where that can be done."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -3,8 +3,6 @@
 The servers run in the lab's hub, at full speed. Each case takes a started `Replicas`, and leaves its volume settled.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

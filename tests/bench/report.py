@@ -1,7 +1,5 @@
 """Figures as tables: with their budgets for the terminal, and without them for docs/reference/performance.md."""
 
-from __future__ import annotations
-
 import os
 import platform
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ memory, descriptors and disk in the second half, by a linear fit. Exit code 1 if
 ever exceeds two segments, or if the nodes' states differ at the end.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random

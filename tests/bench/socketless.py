@@ -1,7 +1,5 @@
 """Connections of an HTTP server in this process that have no sockets, so that the kernel's work isn't measured."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -7,8 +7,6 @@ For a shared folder, the call by hand is a bind mount. For a volume group, the c
 the file system instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import statistics

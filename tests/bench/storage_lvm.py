@@ -4,8 +4,6 @@ As a program, this is the part in the guest: `python -m tests.bench.storage_lvm 
 both as JSON. The guest's processor is emulated, so the budget's 200 ms count for less than on a real host.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

@@ -5,8 +5,6 @@
 Server and listeners share a process and its loop, so the times are of both; a listener reads no more than it must.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

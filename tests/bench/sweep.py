@@ -5,8 +5,6 @@
 docs/contributing/benchmarks.md has the method. It fails if the term changes, or if the leader needs too much memory.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import http.client

@@ -1,7 +1,5 @@
 """The registries of the sweep. Volumes are drawn by their number, so a larger registry contains the smaller ones."""
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from itertools import batched

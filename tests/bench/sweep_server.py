@@ -6,8 +6,6 @@ The file STATE has the chunks of a snapshot. The file PASS gets the most process
 loop's thread has used between two ticks of a timer. The sweep sets it to 0 before each request.
 """
 
-from __future__ import annotations
-
 import asyncio
 import mmap
 import runpy

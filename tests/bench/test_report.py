@@ -1,7 +1,5 @@
 """The benches write their tables into the manual's page."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

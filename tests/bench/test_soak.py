@@ -1,7 +1,5 @@
 """The soak tells a leak from a saw-tooth, and from what fills up at first."""
 
-from __future__ import annotations
-
 from tests.bench.soak import JOURNAL, MOST, too_much
 
 

@@ -7,8 +7,6 @@ The time runs from when a register of the volume is sent until the last waiter h
 node's growth from before the first connection until all wait, earlier rounds included.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -1,7 +1,5 @@
 """Filter expressions against what go-bexpr answers (measured: bexpr_vectors.jsonl), and what bounds them."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

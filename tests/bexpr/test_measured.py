@@ -3,8 +3,6 @@
 Its first line is the job, as far as the filters ask of it.
 """
 
-from __future__ import annotations
-
 import json
 from operator import itemgetter
 from pathlib import Path

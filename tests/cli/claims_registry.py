@@ -1,7 +1,5 @@
 """A server with a node and an allocation, for the command line to claim volumes on."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator
 

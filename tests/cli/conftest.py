@@ -1,7 +1,5 @@
 """The command line as tests call it: in this process, against a server that listens for real."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import logging

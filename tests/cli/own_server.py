@@ -1,7 +1,5 @@
 """volstore's own HTTP server and state machine, for the command line to talk to."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator
 

@@ -1,7 +1,5 @@
 """A real HTTP server with given answers, which records its requests."""
 
-from __future__ import annotations
-
 import json
 from collections import deque
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """`volstore agent --dev` as a person runs it: a real process, its lines to paste, its data kept and wiped."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

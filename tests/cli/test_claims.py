@@ -1,7 +1,5 @@
 """Claims, allocations, nodes and instances on the command line, against volstore's own server and state machine."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

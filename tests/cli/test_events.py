@@ -1,7 +1,5 @@
 """`volstore events` against volstore's own server: which lines come, and from where they go on."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from typing import Any

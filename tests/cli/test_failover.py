@@ -1,7 +1,5 @@
 """Failover from the command line: a volume's setting in files, fence devices, and the pause."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

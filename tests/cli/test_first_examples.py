@@ -1,7 +1,5 @@
 """The examples at the top of `--help` are the first commands that people try."""
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 import time

@@ -1,7 +1,5 @@
 """What the helper of mount(8) refuses before it asks anybody."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Every command's help: whole summaries, and examples that the command line takes."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from pathlib import Path

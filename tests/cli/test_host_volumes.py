@@ -1,7 +1,5 @@
 """Host volumes on the command line, against volstore's own server."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

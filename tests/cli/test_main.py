@@ -1,7 +1,5 @@
 """The command line as a whole: exit codes, help, quiet ends, terminals, completion."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pty

@@ -1,7 +1,5 @@
 """Flags of today's Nomad that scripts use: each does its work, or says why it can't."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -1,7 +1,5 @@
 """The command line against volstore's own HTTP server and state machine: a whole conversation, as a user has it."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Problems and nodes' names at the command line, and the commands that messages offer, against a real server."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

@@ -1,7 +1,5 @@
 """Our commands send and print the same as the recorded `nomad` commands, except for the differences listed here."""
 
-from __future__ import annotations
-
 import json
 import re
 from copy import deepcopy

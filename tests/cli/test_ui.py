@@ -1,7 +1,5 @@
 """`volstore ui` leads to the console; a token stays here, and one that is good once goes along."""
 
-from __future__ import annotations
-
 from tests.cli.conftest import Cli
 from tests.cli.recorded import RecordedServer
 

@@ -1,7 +1,5 @@
 """Users' text stays text: it steers no terminal, and in a command that we offer it is no option and no shell code."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 

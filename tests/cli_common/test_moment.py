@@ -1,7 +1,5 @@
 """How `--as-of`, `--since` and `operator diff` read a moment."""
 
-from __future__ import annotations
-
 import time
 from datetime import datetime, timedelta
 

@@ -1,7 +1,5 @@
 """The supported part of Go's templates for -t, and the errors for the rest."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """YAML that we write means the same to a parser of YAML."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import yaml

@@ -1,7 +1,5 @@
 """Both clients ask the same way, so most tests hold for both."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

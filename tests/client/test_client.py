@@ -1,7 +1,5 @@
 """The clients against volstore's own server: typed rows, watching, claims."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

@@ -1,7 +1,5 @@
 """The clients' servers and credentials, and their errors for every kind of failure."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import datetime

@@ -1,7 +1,5 @@
 """The choice of members, the repetition of requests, and that nothing is executed twice."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

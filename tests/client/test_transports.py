@@ -1,7 +1,5 @@
 """Answers and connections over aiohttp."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Members that talk to each other, for all tests of the transport."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections.abc import AsyncIterator

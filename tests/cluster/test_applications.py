@@ -1,7 +1,5 @@
 """The public modules of `cluster` are enough for an application."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from pathlib import Path

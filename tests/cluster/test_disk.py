@@ -1,7 +1,5 @@
 """The real disk behaves as `cluster.ports.Disk` says, and the tests' disk behaves the same."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import fcntl

@@ -1,7 +1,5 @@
 """Real sockets: written bytes arrive, unverified peers are refused, and every wait has a limit."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import socket

@@ -1,7 +1,5 @@
 """Encryption at rest: nothing readable on the disk, nothing moved unseen, and no start without the key."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """The chain of the audit log's lines: across rotations, restarts and full disks, and what shows in it."""
 
-from __future__ import annotations
-
 import errno
 import gzip
 import os

@@ -1,7 +1,5 @@
 """Files for their owner alone: never through a link, never half there."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Whoever fails to connect says why in the system's words, without those of Python and its libraries."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from collections.abc import Iterator

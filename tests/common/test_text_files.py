@@ -1,7 +1,5 @@
 """Files give the same result however they were saved, and errors name what is hard to see."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -4,8 +4,6 @@ server on the machine 10.0.0.N+1 of `machines.py`, with the variables and files 
 Secrets are JSON files in the current folder. A pod that ends isn't restarted, and the Service leads to pod 0.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -3,8 +3,6 @@
 They are namespaces of this one. Files that a test writes there are in memory, and vanish with the machine.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import os

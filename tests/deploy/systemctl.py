@@ -3,8 +3,6 @@
 Called as `systemctl.py UNITS start|stop|restart|reload|enable NAME`, where UNITS is the folder of the unit files.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pwd

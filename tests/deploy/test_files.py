@@ -1,7 +1,5 @@
 """The files in deploy/ are valid for the programs that read them, and name only things that exist here."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

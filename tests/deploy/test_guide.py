@@ -1,7 +1,5 @@
 """Follows the manual from a clone to a cluster, word by word: its commands work, and print the shown output."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

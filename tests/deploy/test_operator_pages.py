@@ -1,7 +1,5 @@
 """The manual's pages for operators: their sessions give the shown output, and what they name exists."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`make dist`, and the lock file of the program without the tests' tools."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

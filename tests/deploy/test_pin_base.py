@@ -1,7 +1,5 @@
 """`make pin-base` writes the digest of the manifest that skopeo fetched, and nothing if it fetched none."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Real servers with the variables and files of the Kubernetes manifest: a pod that loses its disk comes back."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -2,8 +2,6 @@
 without need. All proxies stand before one cluster, so each fault tries them all. volstore's own client
 leaves a silent server too, with or without a proxy."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

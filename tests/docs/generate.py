@@ -1,7 +1,5 @@
 """Writes the manual's settings, metrics, kinds of problems and error codes from the code: `make docs`."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Reads the sections and tables of the manual's pages."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

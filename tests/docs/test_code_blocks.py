@@ -1,7 +1,5 @@
 """No code block of a Markdown file was rewrapped as if it were prose, which hides its commands or joins them."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

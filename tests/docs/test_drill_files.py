@@ -1,7 +1,5 @@
 """The page of a drill's files names what the code reads and writes. tests/drill/test_guide.py reads its examples."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from collections import defaultdict

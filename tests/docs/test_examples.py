@@ -1,7 +1,5 @@
 """The examples of the README and of the users' pages give the shown output when they are pasted in order."""
 
-from __future__ import annotations
-
 import ast
 import importlib.util
 import inspect

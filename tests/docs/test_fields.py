@@ -1,7 +1,5 @@
 """The page of fields names what the code accepts. The page is written by hand, because the code has no texts for it."""
 
-from __future__ import annotations
-
 from tests.docs.tables import names, rows
 from volstore.formats.hcl import class_file, volume_file
 from volstore.registry.api import classes

@@ -1,7 +1,5 @@
 """The generated pages say what the code does."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Each relative link in the Markdown files leads to a file, each anchor to a heading, and each named source exists."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator

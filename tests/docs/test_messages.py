@@ -1,8 +1,6 @@
 """People find a cure by searching the manual for their message, so each message there must be one that volstore has.
 And where a message sends people to the manual, its page and its heading must exist."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

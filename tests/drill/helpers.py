@@ -1,7 +1,5 @@
 """Helpers that the tests of `volstore drill` share."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

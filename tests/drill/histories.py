@@ -1,7 +1,5 @@
 """Histories written by hand: short notations for requests and finals, for the tests of the checks."""
 
-from __future__ import annotations
-
 from itertools import count
 from typing import Any
 

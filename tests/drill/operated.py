@@ -1,7 +1,5 @@
 """A real cluster with the commands that an operator has for it: nodes are started, killed and paused by commands."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import signal

@@ -3,8 +3,6 @@
 python -m tests.drill.recorded    records it again
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import tempfile

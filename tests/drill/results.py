@@ -1,7 +1,5 @@
 """Made-up results of drills, for cases that no real one shows: a failed one, a hostile one, one of a whole day."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

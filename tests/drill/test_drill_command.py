@@ -1,7 +1,5 @@
 """`volstore drill` on throw-away clusters of real nodes: its verdict, its exit code, and that it leaves nothing."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

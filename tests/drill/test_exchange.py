@@ -1,7 +1,5 @@
 """The outcome of a request: no more than its answer, or its silence, proves."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager

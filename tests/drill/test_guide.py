@@ -1,7 +1,5 @@
 """The guide to drills is correct: its tables of faults, its examples, and the fields of the summary."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime
 from pathlib import Path

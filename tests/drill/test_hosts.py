@@ -1,7 +1,5 @@
 """The drills of hosts: their checks find what they look for, and one of them really runs."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

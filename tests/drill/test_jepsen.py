@@ -1,7 +1,5 @@
 """Histories for a foreign checker say what ours say: read back, they are judged the same."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The leader is the node that claims to lead in the latest term; a node without an answer doesn't lead."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Clients of real nodes: their requests are recorded, also with a node down, and a lost write is found."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """The display of a running drill: on a terminal, in a file, and none."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable
 

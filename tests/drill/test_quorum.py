@@ -1,7 +1,5 @@
 """Nothing is broken that would leave too few voters that are well."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A drill that can't continue says so in its result, and always heals and stops."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

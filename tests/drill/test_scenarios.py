@@ -1,7 +1,5 @@
 """Scenario files are read strictly: the shipped ones are valid, and errors name the mistake and the correction."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Which nodes a step breaks, and what a gauntlet draws."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

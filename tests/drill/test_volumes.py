@@ -1,7 +1,5 @@
 """No volume is used more often than its history can be judged."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

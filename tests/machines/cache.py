@@ -1,7 +1,5 @@
 """Keeps what is costly to make, such as prepared guests, from one run to the next."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import hashlib

@@ -4,8 +4,6 @@ A boot and a set-up take a guest minutes. So each is done once for each version 
 the guests are saved with their memory. Every scenario then gets a copy of those guests, which runs within seconds.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 import shutil

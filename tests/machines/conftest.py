@@ -5,8 +5,6 @@ So a scenario gives its volumes, classes and paths names of its own, and leaves 
 in and not paused. It may leave a guest switched off: the next scenario that asks for that guest boots it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -4,8 +4,6 @@ nbdkit serves each disk, and its cache filter holds every write back until the g
 nbdkit, and so loses all of those writes. A real disk may also keep some of them; these disks don't.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -5,8 +5,6 @@ kernel, and the hosts of tests/real_hosts have only the kernel of the machine. T
 that keeps the result. Nothing is installed on the machine.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import lzma

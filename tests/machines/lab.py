@@ -5,8 +5,6 @@ at full speed. The machine's own network isn't changed, and all of a lab's proce
 can run at once, and none outlives its test.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

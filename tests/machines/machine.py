@@ -3,8 +3,6 @@
 Python is about ten times slower in a guest than outside, so only node agents, drivers and services run there.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -3,8 +3,6 @@
 The copy is made once for each run, so an edit in the checkout doesn't reach a run that has begun.
 """
 
-from __future__ import annotations
-
 import compileall
 import os
 import shlex

@@ -3,8 +3,6 @@
 A file has passed if all of its scenarios ran in one go, and none failed. Each release of Debian has its own record.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

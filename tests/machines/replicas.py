@@ -4,8 +4,6 @@ The volume VOLUME is *settled* when it has two current copies, its writer (ledge
 the other host stands by. A scenario begins and ends with `settle`, and doesn't care which host has which role.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

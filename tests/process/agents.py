@@ -1,7 +1,5 @@
 """Real agents as processes on loopback, for promises about crashes: started, killed, paused, and stopped by PID."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

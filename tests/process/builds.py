@@ -1,7 +1,5 @@
 """Other builds: the releases, and copies of this tree as it is and of the next level, with a command of its own."""
 
-from __future__ import annotations
-
 import atexit
 import shutil
 import subprocess

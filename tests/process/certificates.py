@@ -1,7 +1,5 @@
 """Certificates for real servers, and a cluster that uses them."""
 
-from __future__ import annotations
-
 import datetime
 import shutil
 import ssl

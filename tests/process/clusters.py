@@ -1,7 +1,5 @@
 """Clusters of real servers, and the load that they serve while a test operates on them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager

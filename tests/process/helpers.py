@@ -1,7 +1,5 @@
 """Helpers that the tests of real servers share."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Machines that `volstore setup --dir` makes on loopback, and what is left when they leave."""
 
-from __future__ import annotations
-
 import io
 import os
 import signal

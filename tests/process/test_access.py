@@ -1,7 +1,5 @@
 """Access control of real agents: across restarts, with the reset file, and with an audit file that is rotated."""
 
-from __future__ import annotations
-
 import json
 import signal
 from functools import partial

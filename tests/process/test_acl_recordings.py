@@ -1,7 +1,5 @@
 """The recorded story of access control, its whole matrix of rights against routes, and no secret left behind."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

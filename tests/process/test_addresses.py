@@ -1,7 +1,5 @@
 """Real agents that start with their disks at other addresses."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Hundreds of large bodies at once, from strangers and others: a real node stays within its memory, and serves."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """The Python client keeps its word when the member that it talks to is killed."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Real nodes whose wall clocks are ten years wrong (libfaketime); and a cluster whose time an old build led astray."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Three real agents that are killed, paused and starved: acknowledged writes stay, and no answer is outdated."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

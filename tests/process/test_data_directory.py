@@ -1,7 +1,5 @@
 """Data directories that operators lose, put back or take away, on real agents."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from functools import partial

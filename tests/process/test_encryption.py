@@ -1,7 +1,5 @@
 """A real node that encrypts its files: nothing readable in them, keys rotated as it runs, no start without them."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import signal

@@ -1,7 +1,5 @@
 """The event stream of real agents that are killed: every reader gets every event once, from any member."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

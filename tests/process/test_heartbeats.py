@@ -1,7 +1,5 @@
 """Heartbeats of client nodes on real agents: they count wherever they arrive, and a new leader is patient."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from functools import partial

@@ -1,7 +1,5 @@
 """kill -9 of real agents under load: acknowledged writes are there afterwards, and were applied once."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from functools import partial

@@ -1,7 +1,5 @@
 """`make cluster` runs three nodes that serve, and Ctrl-C stops them all."""
 
-from __future__ import annotations
-
 import json
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Operations on real agents while they serve: restart, replace, back up, restore, recover."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

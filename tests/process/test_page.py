@@ -1,7 +1,5 @@
 """The samples of Nomad's Volumes API page, sent by curl as they are printed there, to each of three servers."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Backups of earlier moments, from real nodes that have long dropped that part of their log."""
 
-from __future__ import annotations
-
 import random
 from datetime import UTC, datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Secrets that are planted in a real node by random use are in no answer, and nowhere on its machine."""
 
-from __future__ import annotations
-
 import json
 import random
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The story of three real Nomad servers, replayed by three real agents."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

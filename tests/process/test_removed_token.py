@@ -1,7 +1,5 @@
 """A token that was removed writes nowhere and reads nothing new, also through a node that slept meanwhile."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Members that are replaced in turn under their old names: a lagging member with an outdated view mustn't stop a
 healthy one."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from functools import partial

@@ -1,8 +1,6 @@
 """Errors that nobody awaits, in a task or a transport of the event loop, are logged. The node ends if it was the node's
 own work."""
 
-from __future__ import annotations
-
 import asyncio
 
 import structlog

@@ -1,7 +1,5 @@
 """A restore in a cluster from `volstore setup`, with real servers, node agents and the directory plugin."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

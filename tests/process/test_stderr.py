@@ -1,7 +1,5 @@
 """A stderr that fails, fills up or isn't read never blocks a node, and a failed node ends in any case."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

@@ -1,7 +1,5 @@
 """Real nodes over TLS: accepted certificates, and replacing all certificates and their authority during writes."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import signal

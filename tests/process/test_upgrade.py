@@ -1,7 +1,5 @@
 """Two builds of the tree in one cluster: allowed commands, joining, and returning to the older build."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A removed volume comes back alone, from a real server's log."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`-watch` as a user has it, on a terminal and in a pipe, while its node is killed."""
 
-from __future__ import annotations
-
 import os
 import pty
 import signal

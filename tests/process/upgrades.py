@@ -1,7 +1,5 @@
 """A cluster whose servers are moved from one build to another."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

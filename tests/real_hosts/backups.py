@@ -1,7 +1,5 @@
 """What the tests and the benchmark of backups share: hosts with restic, and traps that stop a job at a chosen step."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """A lab for one test, or for all tests of a file."""
 
-from __future__ import annotations
-
 import compileall
 import os
 

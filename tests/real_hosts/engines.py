@@ -1,7 +1,5 @@
 """A lab of two hosts with real Docker and podman."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.real_hosts.lab import until

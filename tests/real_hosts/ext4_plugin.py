@@ -1,8 +1,6 @@
 """`python -m tests.real_hosts.ext4_plugin DEVICE`: in a host, the plugin `dir`, which mounts one disk for any
 volume."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess

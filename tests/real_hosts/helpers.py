@@ -1,7 +1,5 @@
 """Helpers that the tests of real hosts share."""
 
-from __future__ import annotations
-
 import json
 
 from volstore import shipped

@@ -5,8 +5,6 @@ pull nothing. Binds and /var/lib/volstore lie on the machine's own file system: 
 never freeze or shut down their file system.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shlex

@@ -3,8 +3,6 @@
 The machine's own network isn't changed, and all of a lab's processes are in one cgroup: several labs can run at once.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

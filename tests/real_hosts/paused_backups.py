@@ -1,7 +1,5 @@
 """Gives a lab's hosts restic and a backup target, and lets a test stop a backup in one of its passes."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -5,8 +5,6 @@ PostgreSQL and a small web server. `docker compose` is Compose 2, or the program
 volumes lie in a shared folder, and the hosts have fence devices.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

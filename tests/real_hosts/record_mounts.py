@@ -4,8 +4,6 @@ As root, `.venv/bin/python -m tests.real_hosts.record_mounts` writes a file for 
 tests/hosts/run/recorded_mounts/. The volumes `main` and `more` are mounted at /srv/main and /srv/more.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import tempfile

@@ -4,8 +4,6 @@ The variable LAB_DEBIAN chooses Debian 12 or 13, and LAB_CACHE names the folder 
 the Python and the libraries of the tests. Nothing is installed on the machine.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

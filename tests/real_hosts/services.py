@@ -1,7 +1,5 @@
 """Two hosts with Docker, Compose and podman, and a service on them whose images are stand-ins made of busybox."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import shutil

@@ -1,7 +1,5 @@
 """What a lab needs for failover: a network switch for an address that moves, and a power switch as a fence device."""
 
-from __future__ import annotations
-
 import contextlib
 import socketserver
 import threading

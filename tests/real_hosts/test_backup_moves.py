@@ -1,7 +1,5 @@
 """Local volumes with real restic: a schedule saves and prunes them, and a copy moves one to another host."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

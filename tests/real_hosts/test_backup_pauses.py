@@ -1,7 +1,5 @@
 """Backups of a busy SQLite database under real systemd, Docker and podman: the pause, and the mount that yields."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

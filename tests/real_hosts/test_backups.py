@@ -3,8 +3,6 @@
 tests/hosts/node/backups has the targets that are full, away, append-only, locked or damaged in each part.
 """
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """A cold start, fences in a row, and groups of fence devices, on hosts that each have two power supplies."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """Containers and fstab mounts through shutdowns, outages of the servers, fences and failovers, with real engines."""
 
-from __future__ import annotations
-
 import json
 import os
 

@@ -1,7 +1,5 @@
 """The manual's Compose project, with a web server and PostgreSQL on two volumes and one address, through each fault."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

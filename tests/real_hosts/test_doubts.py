@@ -1,7 +1,5 @@
 """Neither a stop that no server heard nor a device that calls a running host off leads to a fence."""
 
-from __future__ import annotations
-
 import time
 
 from tests.real_hosts.helpers import FENCE, SERVICE, TIMES

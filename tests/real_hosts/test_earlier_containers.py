@@ -1,7 +1,5 @@
 """The container of an earlier turn neither keeps a service from starting, nor is it removed with its data."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.real_hosts.lab import until

@@ -1,7 +1,5 @@
 """Engines, node agents and the server are killed under containers. ROUNDS=100 makes it a long run."""
 
-from __future__ import annotations
-
 import os
 import random
 import subprocess

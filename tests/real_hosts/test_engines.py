@@ -1,7 +1,5 @@
 """Real Docker, podman and compose on two hosts. Each test has volumes of its own, and leaves no claim."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 

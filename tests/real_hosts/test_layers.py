@@ -1,7 +1,5 @@
 """A database in a container's own layer is named, and the cure saves it. Nothing stops the service for that."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

@@ -1,8 +1,6 @@
 """`service install` refuses a layout whose data would stay behind, and its cures work. Data that a script or an
 earlier install has put beside the volume is named, and nothing deletes it."""
 
-from __future__ import annotations
-
 import json
 import re
 

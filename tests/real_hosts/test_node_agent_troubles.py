@@ -1,7 +1,5 @@
 """A healthy host isn't switched off for its node agent's sake, and no fence takes the servers' majority."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 

@@ -15,8 +15,6 @@ Every drawn service is sound, and both hosts have the same command, scripts and 
 the third law counts only from the moment at which the service has settled after them.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -1,7 +1,5 @@
 """The manual's PostgreSQL on three hosts that are also the servers, with ext4 on one disk that all of them reach."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

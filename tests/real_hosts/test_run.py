@@ -1,7 +1,5 @@
 """The manual's container under `volstore run`, through a move, a shutdown, a crash and a kill."""
 
-from __future__ import annotations
-
 from tests.real_hosts.host import CHECKOUT
 from tests.real_hosts.lab import until
 

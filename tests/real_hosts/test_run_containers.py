@@ -1,7 +1,5 @@
 """Which containers belong to a service of `volstore run`, and what happens to them, with real Docker and podman."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

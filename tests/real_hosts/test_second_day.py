@@ -3,8 +3,6 @@
 The tests are the chapters of one story, and each begins where the last has ended.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Containers, mounts and units that were refused a volume: they stand by, come back, or are named by health."""
 
-from __future__ import annotations
-
 import json
 
 from tests.real_hosts.helpers import FENCE, QUIET, TIMES, WRITER, running, set_up_docker

@@ -3,8 +3,6 @@
 test_one_writer.py draws such events in any order. These tests have the cases that a draw would meet too rarely.
 """
 
-from __future__ import annotations
-
 import shutil
 import time
 

@@ -1,7 +1,5 @@
 """Turns stopped containers into the wrecks that crashes leave behind."""
 
-from __future__ import annotations
-
 import contextlib
 
 _FORGET = """\

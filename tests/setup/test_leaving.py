@@ -1,7 +1,5 @@
 """Machines join with the cluster's safeguards, and leave again: real processes under `volstore setup --dir`."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import time

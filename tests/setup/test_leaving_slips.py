@@ -1,7 +1,5 @@
 """Hosts leave or change in the untidy ways of real life, and no data is lost: real processes under `setup --dir`."""
 
-from __future__ import annotations
-
 import io
 import subprocess
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """`volstore setup --dir`, with real servers and a real node agent on loopback."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

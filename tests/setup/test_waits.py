@@ -1,7 +1,5 @@
 """What `volstore setup node` says while it waits. test_unfinished.py has the same for a server."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from volstore.setup import node, services

@@ -1,7 +1,5 @@
 """`python -m tests.simulation`: runs seeds, replays one with its trace, or hunts for as long as one likes."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

@@ -5,8 +5,6 @@ leader notices within the minimum election time-out of its own running time (Che
 node's clock may go wrong by as much as clocks are drawn to.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from math import inf
 from typing import TYPE_CHECKING

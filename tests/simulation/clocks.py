@@ -4,8 +4,6 @@ Time that passed in truth is the scheduler's. Each node measures by its loop's c
 clock beside it is set to anything, for good or for a while.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """One simulated TCP connection: two ends, and a pipe in each direction in which bytes are late, held up or cut."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

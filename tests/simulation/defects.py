@@ -1,7 +1,5 @@
 """Faults inside a process: a node's code or memory errs once, in a drawn place."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

@@ -3,8 +3,6 @@
 `tests.cluster.storage.memory_disk` holds the content and decides how much survives a crash. It outlives the process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import deque

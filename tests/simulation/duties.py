@@ -1,7 +1,5 @@
 """The leader's duties in a simulated process, as on a real node: it advances log time and sweeps."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, cast
 

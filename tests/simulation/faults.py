@@ -1,7 +1,5 @@
 """Faults and an operator's actions: drawn from the seed before the run, as a list that can shrink."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import math

@@ -4,8 +4,6 @@ All of it is the real code, without the bytes of HTTP. It also records the prese
 which are checked after every step of the node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Coroutine

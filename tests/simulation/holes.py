@@ -13,8 +13,6 @@ Six holes have no function, as the simulator can't show them:
 - Long log: it copies and applies entries without a bound, for seconds at a million of them.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Runs many seeds, in one process or several, and says what became of them."""
 
-from __future__ import annotations
-
 import multiprocessing
 import sys
 import time

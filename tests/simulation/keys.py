@@ -1,7 +1,5 @@
 """The keys that members share (`PutClusterKeys`): each process runs the real `KeySharing`, and seals all the time."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from random import Random

@@ -4,8 +4,6 @@ Nothing ever waits: when nothing is due, time jumps to the next timer. Callbacks
 of scheduling, so that a run depends only on its inputs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import heapq

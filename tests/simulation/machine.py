@@ -1,7 +1,5 @@
 """The state machines that the simulated nodes replicate: plain registers, and the real registry."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from hashlib import blake2b
 from random import Random

@@ -5,8 +5,6 @@ A member's state at the moment when a leader counts it doesn't matter. It may ha
 disk; and the disk that held what it acknowledged may have been replaced while the acknowledgement was under way.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from cluster.raft.membership import majority

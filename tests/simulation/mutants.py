@@ -1,7 +1,5 @@
 """For every hole in `holes.py`: the runs that find it when it is open, and how they are drawn."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

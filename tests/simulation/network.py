@@ -5,8 +5,6 @@ again, unless one side gave the connection up meanwhile. A process that dies has
 machine that loses its power says nothing, until it is up again and is spoken to.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The invariants of Raft and our own promises, checked after every step of every node."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 from zlib import crc32

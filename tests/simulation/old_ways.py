@@ -1,7 +1,5 @@
 """How `cluster` once behaved where the simulator didn't look: each can be put back for a run, to see it found."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

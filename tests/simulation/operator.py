@@ -1,8 +1,6 @@
 """The operator of the simulated cluster: transfers leadership, writes snapshots, upgrades, adds, removes and
 replaces."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Mistakes in the answer to a follower's read, each as a patch of `cluster`. The runs of `reads.py` must find them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -5,8 +5,6 @@ was committed anywhere when its read began. That is stricter than a check of the
 only if it hides a write to the register that is read.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """One run of one seed: draws a plan, executes it, then stops all faults and checks that everything recovers."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections.abc import Callable, Iterator, Mapping

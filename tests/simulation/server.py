@@ -1,7 +1,5 @@
 """One simulated machine with its disk, and the process on it: boots, crashes, pauses, comes back."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from random import Random

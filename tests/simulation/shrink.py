@@ -1,7 +1,5 @@
 """Makes a failing run smaller: fewer faults, as long as the same promise is broken."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from tests.simulation.run import Plan, run

@@ -1,7 +1,5 @@
 """Faults that only slow a cluster down: slow links, stalled disks, crowds. Also checks that followers keep up."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Faults that come alone, to a cluster that is well, and the promise that each of them must not break."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING

@@ -3,8 +3,6 @@ They also stand for election, and lead with a log of their own: nodes must accep
 dissertation §4.1), and from nobody else.
 """
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 from typing import TYPE_CHECKING

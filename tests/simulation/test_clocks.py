@@ -1,7 +1,5 @@
 """Clocks that jump: drawn runs hold, and with the old log time the simulator finds its faults."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

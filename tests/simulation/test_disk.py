@@ -1,7 +1,5 @@
 """The remains of a disk's queued work after a power cut."""
 
-from __future__ import annotations
-
 import errno
 
 from tests.simulation.world import Settings, World

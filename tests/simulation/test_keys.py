@@ -1,7 +1,5 @@
 """Members share their keys under faults, and the simulator finds each way to get that wrong."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import replace
 

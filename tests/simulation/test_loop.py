@@ -1,7 +1,5 @@
 """Virtual time and its processes, the base of the simulator's other parts."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

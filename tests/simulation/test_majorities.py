@@ -1,7 +1,5 @@
 """A leader's majority is counted by each member's votes and entries at that time, regardless of its later fate."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from random import Random
 

@@ -1,7 +1,5 @@
 """The simulator finds each hole that is open again, and nothing where all are closed."""
 
-from __future__ import annotations
-
 import inspect
 
 import pytest

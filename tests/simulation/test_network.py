@@ -1,7 +1,5 @@
 """The simulated TCP does what TCP does: late, slowly, in order, or not at all."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from random import Random

@@ -1,7 +1,5 @@
 """Puts back old faults of `cluster` with slow links and transient errors. The simulator must find them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """The simulator finds each way in which a stranger's word, or an old view, could be believed: made to happen here."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Whole clusters under faults keep their promises: seeds that once found something, a fixed set, and some by chance."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The simulator finds each wake-up that is lost, each one for nothing, each waiter that stays: made to happen here."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable, Iterable

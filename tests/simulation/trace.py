@@ -1,7 +1,5 @@
 """The events of a run, one a line, for people and for comparing two runs of one seed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

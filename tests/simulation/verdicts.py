@@ -1,7 +1,5 @@
 """Judges a server whose process ended by itself: whether it was right to end, and whether it may come back."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from cluster.api import LogError

@@ -1,7 +1,5 @@
 """Clients that follow something with blocking queries, in every mode and from node to node, and hang up at times."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from random import Random

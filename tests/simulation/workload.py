@@ -1,7 +1,5 @@
 """Clients that write and read on all servers, retry and give up. Their observations are the history to check."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from functools import partial

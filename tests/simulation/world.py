@@ -1,7 +1,5 @@
 """One simulated world: servers, network, clients and operator on one scheduler, from one seed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field, replace

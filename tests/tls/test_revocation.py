@@ -1,7 +1,5 @@
 """Lists of revoked certificates: what gets onto them, and which are believed."""
 
-from __future__ import annotations
-
 import datetime
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Helpers that the tests of `volstore acl` share."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import AsyncIterator

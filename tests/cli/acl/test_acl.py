@@ -1,7 +1,5 @@
 """`volstore acl` and `volstore namespace` against volstore's own server, with access control on."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """`volstore login` and what an operator sets up for it."""
 
-from __future__ import annotations
-
 import json
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Heartbeats for nodes keep them alive, and forgotten nodes are reported again."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

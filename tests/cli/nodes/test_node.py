@@ -1,7 +1,5 @@
 """`volstore node status`, `drain` and `eligibility`, against volstore's own server."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """`volstore node plugins` and `volstore plugin dir`, one asking the other."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """`volstore node pool` and `volstore namespace status`, against volstore's own server."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """`volstore plugin status`: cases without a recording."""
 
-from __future__ import annotations
-
 from tests.cli.conftest import Cli
 from tests.cli.recorded import RecordedServer
 

@@ -1,7 +1,5 @@
 """`volstore import nomad`: from another volstore, which speaks Nomad's API, and from what real Nomads answered."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

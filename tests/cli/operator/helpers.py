@@ -1,7 +1,5 @@
 """Helpers that the tests of the operator's commands share."""
 
-from __future__ import annotations
-
 import stat
 from pathlib import Path
 

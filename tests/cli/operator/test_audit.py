@@ -1,7 +1,5 @@
 """`volstore audit verify`: whole and broken audit logs."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from pathlib import Path

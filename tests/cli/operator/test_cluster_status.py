@@ -1,7 +1,5 @@
 """`volstore status` on a terminal."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from types import SimpleNamespace

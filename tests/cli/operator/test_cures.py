@@ -1,7 +1,5 @@
 """The command line takes every command that a cure names: in a kind's declaration, or in the source of its check."""
 
-from __future__ import annotations
-
 import ast
 import re
 import shlex

@@ -1,7 +1,5 @@
 """`volstore init`: an agent accepts its files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

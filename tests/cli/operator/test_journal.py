@@ -1,7 +1,5 @@
 """`volstore journal`: its output for an intact, a damaged and a used log, none of which it changes."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`volstore keys`: it makes and rotates files of keys, and no error shows a key."""
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The command line doesn't write through a link that somebody laid in a file's place."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

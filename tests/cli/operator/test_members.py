@@ -1,7 +1,5 @@
 """`volstore server members` and `volstore status`: cases without a recording."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

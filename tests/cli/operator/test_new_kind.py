@@ -1,7 +1,5 @@
 """A new kind of problem takes a declaration and a check, as the recipe shows them, and then shows everywhere."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`volstore operator`: against recorded answers, and against a node of our own where bytes matter."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

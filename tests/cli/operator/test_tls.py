@@ -1,7 +1,5 @@
 """The certificates of `volstore tls`: the roles that they prove, and every error."""
 
-from __future__ import annotations
-
 import re
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Helpers that the tests of `volstore volume` share."""
 
-from __future__ import annotations
-
 from volstore.cli.volumes import apply
 
 WRITABLE = {"RequestedCapabilities": [{"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}]}

@@ -1,7 +1,5 @@
 """`volstore volume export`: its files make the same volumes again, and have secrets only on request."""
 
-from __future__ import annotations
-
 import stat
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Whole members of a log in one process: real sockets on loopback, disks in memory that can fail."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from random import Random

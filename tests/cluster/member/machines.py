@@ -1,7 +1,5 @@
 """State machines for tests of the log: small, deterministic, with a record of the applied commands."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from hashlib import blake2b
 

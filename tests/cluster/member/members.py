@@ -1,7 +1,5 @@
 """Members with real sockets for the transport's tests, and a way to wait for their observations."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Awaitable, Callable, Mapping

@@ -1,7 +1,5 @@
 """Questions to the leader's user: answered wherever it leads, put again when they get lost, never by another."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

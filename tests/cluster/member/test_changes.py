@@ -1,7 +1,5 @@
 """Changes of members and of leadership at bad moments."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.api import LogError

@@ -1,7 +1,5 @@
 """A node that lags applies its backlog in slices, however many messages arrive meanwhile."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 from tests.cluster.member.group import Members, running

@@ -1,7 +1,5 @@
 """A follower is as old as the last time at which it had all that its leader had committed."""
 
-from __future__ import annotations
-
 from cluster.member.reads import Freshness
 
 

@@ -1,7 +1,5 @@
 """Commands share messages and entries if possible, and a lone client doesn't wait for others."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 

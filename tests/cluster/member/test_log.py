@@ -1,7 +1,5 @@
 """Whole members: proposals and reads on any of them, members that come and go, disks that fail."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Disks that went back in time are detected and refused, and healthy members never are."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 from types import SimpleNamespace

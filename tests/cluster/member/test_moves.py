@@ -1,7 +1,5 @@
 """When a member asks for another address, and when its request is forgotten."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.api import LogError, Member

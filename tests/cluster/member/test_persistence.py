@@ -1,7 +1,5 @@
 """Persist before send: a message that depends on the disk leaves right after the sync."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Linearizable reads share questions to the leader, and cost nothing any more once nobody waits for them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

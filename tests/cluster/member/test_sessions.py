@@ -1,7 +1,5 @@
 """Exactly once: the effect of repeated and late proposals, and of those from ended sessions."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Slow lines and passing errors: a follower is fed, a command written once, a read answered, a snapshot sent."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections import Counter

@@ -1,7 +1,5 @@
 """Snapshots that the disk doesn't take, or damages."""
 
-from __future__ import annotations
-
 import errno
 from unittest.mock import patch
 

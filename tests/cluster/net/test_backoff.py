@@ -1,7 +1,5 @@
 """Delays before dialling again."""
 
-from __future__ import annotations
-
 import random
 
 from cluster.net.dial import Backoff

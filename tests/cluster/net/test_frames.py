@@ -1,7 +1,5 @@
 """Frames survive any cutting of their stream, and nothing but frames passes."""
 
-from __future__ import annotations
-
 import pickle
 from typing import Any
 

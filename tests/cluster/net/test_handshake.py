@@ -1,7 +1,5 @@
 """Which peers a handshake accepts, and the reasons for refusals."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Outsiders and removed members can't stop a member or change anything, and a lagging member can't stop a healthy
 one."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import replace

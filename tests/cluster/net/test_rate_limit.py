@@ -1,7 +1,5 @@
 """Repeated causes are counted, not written."""
 
-from __future__ import annotations
-
 from cluster.net.rate_limit import RateLimit
 
 

@@ -1,7 +1,5 @@
 """A stranger that pretends to be a member, or stays silent, changes nothing and is logged once."""
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Members talk in order, notice each other's end, and let no flood or defect pass for anything else."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

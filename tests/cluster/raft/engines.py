@@ -1,7 +1,5 @@
 """Engines in conversation, without sockets: messages wait in a list until a test delivers, holds or drops them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from operator import attrgetter

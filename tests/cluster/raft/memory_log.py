@@ -1,7 +1,5 @@
 """A log in memory for engines without a disk. Tests decide when written entries count as synced."""
 
-from __future__ import annotations
-
 from cluster.raft.storage import Entry
 from cluster.storage.entries import EntryLog
 

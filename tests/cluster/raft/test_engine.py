@@ -1,7 +1,5 @@
 """Rules of an engine that need more than messages: clocks, disks, restarts. The others are in `transcripts/`."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.raft.storage import SafetyViolation

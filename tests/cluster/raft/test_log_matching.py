@@ -1,7 +1,5 @@
 """Log matching: what an append_entries may change in a follower's log."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

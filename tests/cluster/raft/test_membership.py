@@ -1,7 +1,5 @@
 """Configurations in the log: which one counts, and which changes are refused with which words."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

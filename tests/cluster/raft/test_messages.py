@@ -1,7 +1,5 @@
 """Messages from peers are accepted only in their exact form, for any frame that can be decoded."""
 
-from __future__ import annotations
-
 from inspect import signature
 from typing import Any
 from unittest.mock import Mock

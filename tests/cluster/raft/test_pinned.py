@@ -1,7 +1,5 @@
 """pysyncobj is pinned: these tests fail when the internals change that the adapter in `cluster/raft/` relies on."""
 
-from __future__ import annotations
-
 import hashlib
 import inspect
 import subprocess

@@ -1,7 +1,5 @@
 """How far a leader may send: the three states of a member, and the window."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,8 +1,6 @@
 """A leader knows when it sent a round that is answered late: precisely for recent rounds, and never too late a time for
 old ones."""
 
-from __future__ import annotations
-
 import math
 
 from hypothesis import given

@@ -5,8 +5,6 @@
 writes the present output below each command, after an intended change. Read the difference before you commit it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from pathlib import Path

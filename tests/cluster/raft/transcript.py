@@ -23,8 +23,6 @@ fields by name (`messages.KINDS`), and each member whose role, term, leader or c
     progress a           what the leader knows of its members
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Journals on a disk in memory, for all tests of them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

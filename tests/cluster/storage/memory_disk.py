@@ -5,8 +5,6 @@ is synced. A sync that fails leaves its pages clean in the cache and anything on
 without writing them), as Linux does.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Callable

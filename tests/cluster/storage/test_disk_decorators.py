@@ -1,7 +1,5 @@
 """A measured disk is the disk that it stands for, and tells of every sync."""
 
-from __future__ import annotations
-
 import errno
 from random import Random
 

@@ -1,7 +1,5 @@
 """With a key, a node accepts only data that was sealed for its place. It seals older builds' data again."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from random import Random

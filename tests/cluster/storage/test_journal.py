@@ -1,7 +1,5 @@
 """The journal as Raft uses it: durability, the removal of segments, and refusals."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import subprocess

@@ -1,7 +1,5 @@
 """After any operations and a power cut at any moment, a journal has all synced entries and no others."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """Changed bytes on the disk: a torn tail is cut off, other damage is refused with its place."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

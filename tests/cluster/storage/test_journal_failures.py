@@ -1,7 +1,5 @@
 """A journal whose disk fails or is full: what counts then, and how it comes back."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 

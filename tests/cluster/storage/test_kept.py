@@ -1,7 +1,5 @@
 """Files that the log drops are kept beside it, and errors in keeping them don't stop the log."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

@@ -1,7 +1,5 @@
 """The journal's records: written ones can be read, and other bytes are detected."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

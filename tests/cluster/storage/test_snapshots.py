@@ -1,7 +1,5 @@
 """Snapshots: a file with a snapshot's name is complete; a torn, changed or wrong one is never accepted."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The last write of a journal: a changed byte stops the start, and no way in which a power cut tears the write does."""
 
-from __future__ import annotations
-
 from itertools import product
 from random import Random
 

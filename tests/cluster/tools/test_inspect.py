@@ -1,7 +1,5 @@
 """Inspecting a journal reports what a start would find, and changes nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Earlier states of the log: only readable ones are offered."""
 
-from __future__ import annotations
-
 import pytest
 
 from cluster.engine import BATCH

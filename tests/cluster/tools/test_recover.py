@@ -1,7 +1,5 @@
 """A cluster of one out of a survivor's disk: it has all that the disk had, and nobody of the old one talks to it."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

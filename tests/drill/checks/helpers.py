@@ -1,7 +1,5 @@
 """Helpers that the tests of the drills' checks share."""
 
-from __future__ import annotations
-
 from volstore.drill.checks.linearizability import Operation
 
 

@@ -1,7 +1,5 @@
 """The whole judgement: all promises and objectives, and that nothing is found where all is right."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.drill.histories import ANY, SAME, History, holds

@@ -1,7 +1,5 @@
 """The checks find answers that go back in time, by their indexes, and stale reads that claim to be too fresh."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.drill.histories import FRESH, ORDER, History, holds

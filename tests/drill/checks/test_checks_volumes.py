@@ -1,7 +1,5 @@
 """Lost writes, doubled ones, and answers that no order explains are found; where all is right nothing is."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.drill.histories import KEPT, LINEARIZABLE, ONCE, SAME, History, holds

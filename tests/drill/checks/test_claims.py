@@ -1,7 +1,5 @@
 """The checks know claims, releases and `cas`, and find a late copy that changes something."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.drill.histories import EXCLUSIVE, LINEARIZABLE, ONCE, History, holds

@@ -1,7 +1,5 @@
 """The last reads of a drill."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock
 
 import pytest

@@ -1,7 +1,5 @@
 """The checker itself: it accepts what a register can do, and nothing else."""
 
-from __future__ import annotations
-
 import itertools
 import random
 

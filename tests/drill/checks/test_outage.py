@@ -1,7 +1,5 @@
 """An outage is as long as somebody waited in vain, on nodes that were meant to answer."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

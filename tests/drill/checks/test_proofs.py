@@ -1,7 +1,5 @@
 """Each kind of fault is proven by what the servers say, refuted if it did nothing, and never by lateness alone."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The part shown of a broken history is broken by itself, short, and contains the wrong answer."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

@@ -1,7 +1,5 @@
 """Faults are real: links are cut without a word, packets come late, disks are full, clocks jump, and all is healed."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """A herd waits for a list, goes on to another node when its own is gone, and is gone itself when it is healed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.process.agents import until

@@ -1,7 +1,5 @@
 """The report as a real browser shows it: on a desk, on a phone, in the dark, on paper. Kept in artifacts/drill."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The figures behind the report: percentiles, series, spans and scales."""
 
-from __future__ import annotations
-
 import json
 import math
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The comment that a drill leaves on a pull request."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The page that a drill leaves: whole, escaped, bounded, and loading nothing."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import replace

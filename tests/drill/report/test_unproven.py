@@ -1,7 +1,5 @@
 """Every form of the report says that a fault is unproven."""
 
-from __future__ import annotations
-
 from tests.drill.recorded import recorded
 from tests.drill.results import unproven
 from volstore.cli.drill import _tell

@@ -1,7 +1,5 @@
 """A drill removes everything that it creates on a machine, and the next one removes the leftovers of a killed one."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

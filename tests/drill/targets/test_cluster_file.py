@@ -1,7 +1,5 @@
 """The file of an existing cluster is read strictly: errors name the mistake and the correction."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Commands of operators fail, hang and leave children behind: it is said, and nothing waits for them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """A cluster that was there before is broken by its operator's commands, only as far as it can bear, and healed."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

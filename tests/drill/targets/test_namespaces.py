@@ -1,7 +1,5 @@
 """Commands that set up the drill's network: one that is broken off halfway still comes to its end."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

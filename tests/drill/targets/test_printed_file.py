@@ -1,7 +1,5 @@
 """The file that `volstore drill --print-cluster` prints is complete, and reads back."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime
 

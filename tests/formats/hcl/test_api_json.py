@@ -1,7 +1,5 @@
 """JSON of the API as a volume file: bodies, answers, what `volume status -json` prints, lists of volumes."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """HCL 1's grammar and JSON's: the items of a text, and hostile texts."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """Volume files: Nomad's HCL and JSON in, the API's body out, and a clear word on every mistake."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

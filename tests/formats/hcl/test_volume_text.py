@@ -1,7 +1,5 @@
 """Written volumes are read back unchanged."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -5,8 +5,6 @@ written to others. `die_at_write`: the process kills itself instead of writing i
 after.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import os

@@ -5,8 +5,6 @@ writes and this process takes them from, one by one; each call is written to a l
 asked.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import fcntl

@@ -1,7 +1,5 @@
 """A fleet in small: a real registry, and hosts with a driver and the real node agent each, over one shared storage."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import signal

@@ -1,7 +1,5 @@
 """A host with mounts, loop devices and boots of its own, whose power can be cut."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

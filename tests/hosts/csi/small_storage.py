@@ -1,7 +1,5 @@
 """Hosts whose real directory plugins keep their volumes on a small file system, and the commands of their owner."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shlex

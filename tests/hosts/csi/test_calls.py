@@ -1,7 +1,5 @@
 """Calls to a driver that stops, and the texts of its errors."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

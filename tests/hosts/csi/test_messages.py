@@ -1,7 +1,5 @@
 """The wire format: recorded messages of real drivers survive a round trip, and garbage is refused."""
 
-from __future__ import annotations
-
 import json
 import traceback
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A host in small: a driver and an agent as processes, a directory for both, and a registry that the test plays."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

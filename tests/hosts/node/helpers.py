@@ -1,7 +1,5 @@
 """Helpers that the tests of whole node agents share."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import shutil

@@ -1,7 +1,5 @@
 """A cluster that was rebuilt from an old backup, and a host that has more than it lists."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """`make run ARGS=--with-node`, in a network and with directories of its own."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

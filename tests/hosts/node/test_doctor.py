@@ -1,7 +1,5 @@
 """The doctor's checks, on files of the test's own. tests/real_hosts runs the command on a real host."""
 
-from __future__ import annotations
-
 import socket
 import tempfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Automatic failover with real processes: three servers, three node agents, and a fence program that is a script."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import signal

@@ -1,7 +1,5 @@
 """End to end: a volume is mounted, written, released, and mounted on another host, with kills at any moment."""
 
-from __future__ import annotations
-
 import json
 import signal
 import socket

@@ -5,8 +5,6 @@ and node agents are killed; hosts pause, boot, and are fenced or purged; the reg
 its log. Two tickets must never be in use at once, and when the faults end, every host must get its turn.
 """
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import os

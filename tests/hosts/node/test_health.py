@@ -1,7 +1,5 @@
 """End to end: what goes wrong on a node shows in health, in the metrics and at its volume."""
 
-from __future__ import annotations
-
 from tests.hosts.csi.driver import Fault
 from tests.hosts.csi.world import needs_root, until
 from tests.hosts.node.helpers import one_host, two_hosts

@@ -1,7 +1,5 @@
 """A new cluster begins with a backup or an outdated disk, while a host that it lacks has a volume."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

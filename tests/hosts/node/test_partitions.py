@@ -1,7 +1,5 @@
 """A host that runs on while a router drops all its packets: agents and server each have a network namespace."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

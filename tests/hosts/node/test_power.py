@@ -1,7 +1,5 @@
 """What the answers of fence devices prove: groups, suspended guests, and Debian's real fence agents on loopback."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Recorded calls and answers of real drivers, replayed over a socket: calls, codes and texts arrive unchanged."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

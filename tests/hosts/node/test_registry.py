@@ -1,7 +1,5 @@
 """The agent's requests find a member that answers."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """The agent against a registry with TLS and access control."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The node agent's settings, from flags, variables and a file."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """When a volume's calls are cut short, and when they rest for good."""
 
-from __future__ import annotations
-
 from tests.hosts.csi.world import attachment, claim
 from volstore.hosts.csi.codes import FINAL
 from volstore.hosts.node.reconcile.reconciler import VolumeState

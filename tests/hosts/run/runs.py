@@ -1,7 +1,5 @@
 """Starts `volstore run` as a real process, on a pair of real node agents."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

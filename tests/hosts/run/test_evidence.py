@@ -1,7 +1,5 @@
 """A move and the health report believe only evidence that a service works."""
 
-from __future__ import annotations
-
 import re
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Holds and `volstore run` obey the note of a replicated disk. A frozen ext4 stands for a frozen DRBD device."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """`volstore run` as a real process, with real node agents and a real server."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

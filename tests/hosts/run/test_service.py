@@ -1,7 +1,5 @@
 """`volstore run` looks after a whole service: checks, hooks, several volumes, and waits that must end."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

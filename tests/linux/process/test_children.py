@@ -1,7 +1,5 @@
 """Children that are reused keep nothing open between calls, and one that hangs holds up nobody else."""
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import os

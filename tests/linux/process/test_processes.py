@@ -1,7 +1,5 @@
 """Callers share a costly search."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """A host with the LVM plugin's controller, on a model of LVM."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

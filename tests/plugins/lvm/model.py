@@ -4,8 +4,6 @@ Real LVM needs the device mapper, so it runs only in tests/machines. This model 
 at every step, and every kind of bad request.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The LVM plugin's controller, on a model of LVM and with a stand-in for the node agent's socket."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 

@@ -1,7 +1,5 @@
 """Helpers that the tests of the routes of standbys share."""
 
-from __future__ import annotations
-
 from tests.registry.api.attachments.helpers import OTHER_SECRET, put
 from tests.registry.http.guarded import MANAGEMENT, NODE_SECRET
 

@@ -1,7 +1,5 @@
 """Ansible's nomad_token, request by request, with every field that the module reads of an answer."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from typing import Any

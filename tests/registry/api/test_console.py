@@ -1,8 +1,6 @@
 """The console's files: below a name for each build, cached for ever, compressed, with a policy that allows only
 them."""
 
-from __future__ import annotations
-
 import gzip
 import re
 from collections.abc import AsyncIterator

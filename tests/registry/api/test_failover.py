@@ -1,7 +1,5 @@
 """A volume's failover by its class and by a create, and who may see and set fence devices."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from tests.registry.api.lifecycle.agent import NODE_SECRET, Agent

@@ -1,7 +1,5 @@
 """Fuzzy search: a text anywhere in a name or ID, and only what the caller may see."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Any
 

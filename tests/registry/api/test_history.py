@@ -1,8 +1,6 @@
 """A volume's history over HTTP: changes in words, with their callers, also after its removal, and its earlier
 states."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Namespaces have the fields of today's Nomad, and return them as given."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Secrets that were planted everywhere are in no answer to a read, no event and no line of the log."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from itertools import product
 

@@ -1,7 +1,5 @@
 """Our answers equal the recorded ones of a real Nomad, except for declared deviations."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.comparison import Comparison

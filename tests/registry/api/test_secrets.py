@@ -1,7 +1,5 @@
 """Every way to an answer with secrets, and the rights that it needs (volstore/registry/http/README.md)."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from typing import Any

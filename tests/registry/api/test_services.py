@@ -1,7 +1,5 @@
 """The list of services: their states, and who may see them."""
 
-from __future__ import annotations
-
 from tests.registry.api.attachments.helpers import fleet, put
 from tests.registry.api.helpers import READS, join
 from tests.registry.http.guarded import MANAGEMENT, client, with_token

@@ -1,7 +1,5 @@
 """The routes of standbys: who may join, move and read, and how each learns of a change."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.registry.api.attachments.helpers import OTHER_SECRET, fleet, put, work

@@ -1,8 +1,6 @@
 """Terraform's provider, request by request (contract of today's Nomad, section 6): a volume's whole life, and that a
 second plan finds nothing to change."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,8 +1,6 @@
 """Terraform's resources of access control, request by request: the provider reads back the values that it sent, so a
 second plan finds no changes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Nomad's routes that volstore doesn't have: empty lists for common tools, and an explanation for all others."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

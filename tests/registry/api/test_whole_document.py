@@ -1,7 +1,5 @@
 """Each route of the served document refuses by name the unknown fields and parameters that it must not ignore."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Helpers that the tests of registry backups share."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 from collections.abc import Iterator

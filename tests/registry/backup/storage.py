@@ -3,8 +3,6 @@
 weed server -s3 -dir=/tmp/weed & S3_ENDPOINT=http://127.0.0.1:8333 python -m pytest tests/registry/backup
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A backup's file is the same for the same state, and refused if one byte of it has changed."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import json

@@ -1,7 +1,5 @@
 """Places of backups behave alike, whether a folder or a bucket, and say in words what goes wrong."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import re

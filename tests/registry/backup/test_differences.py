@@ -1,7 +1,5 @@
 """`volstore operator diff` shows every field that a user can change, and no secret."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

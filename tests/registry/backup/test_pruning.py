@@ -1,7 +1,5 @@
 """Pruning removes only what is a cluster's own and old, in a folder and in a bucket."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A sealed backup opens only with its key and only unchanged. Nomad's commands still accept it as intact."""
 
-from __future__ import annotations
-
 import io
 import json
 import tarfile

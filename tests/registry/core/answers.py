@@ -1,7 +1,5 @@
 """The answers to queries, computed from the rows alone: without indexes, tombstones or caches."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import product
 

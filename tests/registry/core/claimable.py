@@ -1,7 +1,5 @@
 """A claimable volume and its commands, for all tests of claims."""
 
-from __future__ import annotations
-
 from tests.registry.core.machine import Machine, allocation, claim_volume, machine_with_plugin, volume
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.rows import READ, RELEASE, Allocation

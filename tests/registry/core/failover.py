@@ -1,7 +1,5 @@
 """Builds a state with fence devices, and takes a fence through its steps."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 
 from msgspec.structs import replace

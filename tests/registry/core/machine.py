@@ -1,7 +1,5 @@
 """A state machine with short words for what tests do to it."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from volstore.registry.core.acl.commands import PutAclToken

@@ -1,7 +1,5 @@
 """Applies the same two thousand commands in any process, and prints the result as hexadecimal digits."""
 
-from __future__ import annotations
-
 import hashlib
 import random
 import sys

@@ -1,7 +1,5 @@
 """Builds queues of standbys, and reports about their services."""
 
-from __future__ import annotations
-
 from tests.problems import of_volume
 from tests.registry.core.attachments.helpers import managed, report
 from tests.registry.core.machine import Machine, allocation, set_device, volume

@@ -1,7 +1,5 @@
 """Steps that move a state machine, drawn by hypothesis from a small world in which they often meet."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 from msgspec.structs import astuple, replace
 

@@ -1,7 +1,5 @@
 """Encoded commands: an unknown one stops the node, and no repr shows a secret."""
 
-from __future__ import annotations
-
 import importlib
 import inspect
 import pkgutil

@@ -1,7 +1,5 @@
 """Fence devices, the steps of a fence, and what a restore does to them. The simulator draws the races."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Which devices are accepted and used, and what stays when a node's row goes."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

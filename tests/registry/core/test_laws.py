@@ -1,7 +1,5 @@
 """Laws of the state machine, for any sequence of commands."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Blocking queries: the changes that wake them and those that don't, also after many removals."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """The objects that commands name: the audit log names everything that can change."""
 
-from __future__ import annotations
-
 from tests.registry.core.acl.access import COMMANDS
 from tests.registry.core.machine import volume
 from volstore.registry.core.acl.commands import PutClusterKeys

@@ -4,8 +4,6 @@
 command that callers without a management token may send must have a quota, or be in one of the two lists here.
 """
 
-from __future__ import annotations
-
 from volstore.registry.core import codec
 from volstore.registry.core.commands import management_only
 

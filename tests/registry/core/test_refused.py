@@ -1,7 +1,5 @@
 """Refused containers and mounts: when they want a dead host switched off, and when they are a problem."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.registry.core.attachments.helpers import report

@@ -1,7 +1,5 @@
 """What the hosts report about a service: its failures, a sick holder, several volumes, and the problems that follow."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.registry.core.attachments.helpers import report

@@ -1,7 +1,5 @@
 """The queue of standbys: whose turn it is, and the laws that no order of commands breaks."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

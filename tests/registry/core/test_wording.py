@@ -1,7 +1,5 @@
 """The state machine's stored texts as people see them. Each starts from a real refusal, so that none is missed."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

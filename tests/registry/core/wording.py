@@ -1,7 +1,5 @@
 """Shows the stored texts of the state machine as people see them."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from tests.registry.core.attachments.helpers import end, fleet, managed, report, take

@@ -1,7 +1,5 @@
 """The administration of a single leading node, in this process. It records its calls."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """A server over a registry in this process, and a client that talks to it over a real socket."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass, replace

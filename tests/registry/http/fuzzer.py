@@ -4,8 +4,6 @@ Its plugin for pytest would pass each of some 20,000 requests through Hypothesis
 That takes several times as long as the server needs to answer.
 """
 
-from __future__ import annotations
-
 import gzip
 from contextlib import closing
 from http.client import HTTPConnection

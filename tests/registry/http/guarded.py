@@ -1,7 +1,5 @@
 """A server with access control on, and something in three namespaces to be seen or not."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A registry in this process for the HTTP tests: the real state machine, applied at once, without a log."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

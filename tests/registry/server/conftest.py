@@ -1,7 +1,5 @@
 """The agent's tests see nothing of the shell that runs them."""
 
-from __future__ import annotations
-
 import pytest
 
 

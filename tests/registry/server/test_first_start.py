@@ -1,7 +1,5 @@
 """Settings that are checked when a node starts with an empty data directory, and may change later."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

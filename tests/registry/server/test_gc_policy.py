@@ -1,7 +1,5 @@
 """When a node collects garbage."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import sys

@@ -1,7 +1,5 @@
 """A joining node asks the members over HTTP, and sends its token to nobody else."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable

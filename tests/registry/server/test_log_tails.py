@@ -1,7 +1,5 @@
 """Followers of the log: each sees every line of its level, and holds nobody up."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from base64 import b64decode

@@ -1,8 +1,6 @@
 """Log lines reach their stream whole and in order, or are counted as dropped. A logging call never waits and never
 fails."""
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

@@ -1,7 +1,5 @@
 """Commands on data directories without an agent. Only the directory of --dev is ever wiped."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Which commands an earlier moment includes."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from hashlib import sha256
 

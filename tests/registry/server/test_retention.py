@@ -1,7 +1,5 @@
 """Which files of the old log go, and when."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

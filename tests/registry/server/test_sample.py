@@ -1,7 +1,5 @@
 """The sample data of --dev, in the real state machine."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import uuid

@@ -3,8 +3,6 @@
 The file has the schemas that the console's modules name, and the schemas to which those refer.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -3,8 +3,6 @@
 The manual's pictures show this company. `fleet.py` has the volumes that a scheduler uses, with hostile names.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from itertools import product

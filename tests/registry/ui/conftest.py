@@ -3,8 +3,6 @@
 All tests here are synchronous: Playwright has a loop of its own, beside which no other may run in this thread.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor

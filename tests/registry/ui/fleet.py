@@ -1,7 +1,5 @@
 """A company's volumes, as the console is to show them: hundreds, long names, broken plugins, and hostile texts."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import sys

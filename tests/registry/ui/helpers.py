@@ -1,7 +1,5 @@
 """Helpers that the tests of the console share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

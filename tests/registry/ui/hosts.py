@@ -1,7 +1,5 @@
 """Hosts whose node agents are played over the API: each call to a plugin waits until somebody answers it."""
 
-from __future__ import annotations
-
 import json
 import time
 from typing import Any

@@ -1,7 +1,5 @@
 """Checks that a page is accessible, and says where its pictures go."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from playwright.sync_api import Page

@@ -8,8 +8,6 @@ The second form makes the README's picture of a drill instead, from the report t
 Both take pngquant, and look best with the font Inter; on Debian: apt-get install pngquant fonts-inter
 """
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Played hosts that also have replicated storage. They say what node agents would say about their copies."""
 
-from __future__ import annotations
-
 import msgspec
 
 from tests.registry.api.lifecycle.agent import ABLE

@@ -4,8 +4,6 @@ A profile for each test would start a renderer, fetch all modules, and compile t
 Tests that need a first visit make a profile of their own, or route requests, which turns the cache off.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager

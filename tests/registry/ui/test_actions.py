@@ -1,7 +1,5 @@
 """An action asks for confirmation, then makes its change or says why it can't."""
 
-from __future__ import annotations
-
 import re
 
 from playwright.sync_api import Page, expect

@@ -1,7 +1,5 @@
 """The console shows a volume's backups, and restores them."""
 
-from __future__ import annotations
-
 import time
 from datetime import UTC, datetime
 

@@ -1,7 +1,5 @@
 """The console shows the copies of a replicated volume, and offers the action that helps."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Servers that die under the open page: it is seen, and the page goes on with those that are left."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

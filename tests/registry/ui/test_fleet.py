@@ -1,7 +1,5 @@
 """Daily work on many volumes: the list's columns and marks, actions on several volumes, classes, and services."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The form that registers and changes a volume replaces nothing unseen, and loses nothing that was typed."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The console marks a copy during which files changed, and warns before a revert to it."""
 
-from __future__ import annotations
-
 import pytest
 from playwright.sync_api import Page, expect
 

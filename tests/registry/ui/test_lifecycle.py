@@ -1,7 +1,5 @@
 """A volume's life on the console, from its class to its deletion, with its usage, standbys and operations."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

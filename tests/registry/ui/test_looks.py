@@ -1,7 +1,5 @@
 """How every page looks in both themes and on three widths: for everybody (axe), and kept for people to judge."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator
 from typing import Literal

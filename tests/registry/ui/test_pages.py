@@ -1,7 +1,5 @@
 """Every page answers its question, and everything is found by keyboard alone."""
 
-from __future__ import annotations
-
 import re
 
 import aiohttp

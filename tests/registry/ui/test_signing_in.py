@@ -1,7 +1,5 @@
 """With access control, the console shows a token's possible actions, names missing rights, and can forget the token."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

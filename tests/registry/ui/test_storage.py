@@ -1,7 +1,5 @@
 """The console shows each storage once, and the bytes of volumes that have no size."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

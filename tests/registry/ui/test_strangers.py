@@ -1,7 +1,5 @@
 """In a real browser: without access control, a page of another site can neither write to a node nor read from it."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Iterator

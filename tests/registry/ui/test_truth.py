@@ -1,7 +1,5 @@
 """What a page says is so: a list that is cut says that, a link matches exactly, and a failure isn't hidden."""
 
-from __future__ import annotations
-
 import re
 
 from playwright.sync_api import Page, expect

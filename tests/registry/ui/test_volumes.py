@@ -1,7 +1,5 @@
 """Volumes are found, narrowed, sorted and read on the console, and its address holds the view."""
 
-from __future__ import annotations
-
 import re
 
 from playwright.sync_api import APIResponse, Page, Route, expect

@@ -1,7 +1,5 @@
 """Runs seeds; the exit code is 1 if a rule was broken."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """Deliberate faults: each switches one rule of the product off, and the simulator must notice."""
 
-from __future__ import annotations
-
 import contextlib
 from unittest import mock
 

@@ -3,8 +3,6 @@
 The node agent's `Admission`, the servers' check of each request and their commands are real.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

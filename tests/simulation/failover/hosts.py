@@ -1,7 +1,5 @@
 """A host: its power, its link, what it can write to, its fence device, and its node agent."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from itertools import count

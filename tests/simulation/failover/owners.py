@@ -1,7 +1,5 @@
 """Owners stop their services, keep them in maintenance, and start them again, while hosts and servers fail."""
 
-from __future__ import annotations
-
 from tests.simulation.failover.rules import Rules
 from tests.simulation.failover.world import FAULTS, FAULTY, SETTLING, World
 from volstore.protocol.service_states import ALL, MAINTENANCE, RUNNING, STOPPED

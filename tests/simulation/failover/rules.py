@@ -1,7 +1,5 @@
 """What must hold in every run. The rules know what truly happened, and ask the product's own functions nothing."""
 
-from __future__ import annotations
-
 from volstore.registry.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.registry.core.backups.commands import RestoreBackup
 from volstore.registry.core.failover.commands import BeginFence, PauseFailover, ReportFence, ReviewFence

@@ -1,7 +1,5 @@
 """The servers: each has its own loop and clock, and the real duties of a leader."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

@@ -4,8 +4,6 @@ The holders follow the times of `volstore run`, and can never let go of a volume
 look at the storage with the node agent's own `Witness`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from types import SimpleNamespace
 

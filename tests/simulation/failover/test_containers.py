@@ -1,7 +1,5 @@
 """Fleets whose services are containers, which want a volume only by being refused it."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 import pytest

@@ -1,7 +1,5 @@
 """The rules hold on fixed seeds, each breach is found, and some stories keep their budgets in virtual time."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.parts import nightly

@@ -1,7 +1,5 @@
 """A sick holder is left within its budget, and nobody is switched off for the storage's or a service's own fault."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 import pytest

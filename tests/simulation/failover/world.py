@@ -1,7 +1,5 @@
 """One run: a fleet, the faults that a seed draws, and a quiet time after them."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import random

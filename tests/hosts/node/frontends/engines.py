@@ -1,7 +1,5 @@
 """Asks a real node agent's volume plugin as Docker and podman do."""
 
-from __future__ import annotations
-
 import json
 import socket
 from pathlib import Path

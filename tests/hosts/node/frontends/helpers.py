@@ -1,7 +1,5 @@
 """Helpers that the tests of the node agent's front ends share."""
 
-from __future__ import annotations
-
 import json
 import socket
 from pathlib import Path

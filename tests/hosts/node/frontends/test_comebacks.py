@@ -1,8 +1,6 @@
 """Containers and fstab through outages, lost names and slow drivers, with a real registry, node agent and driver.
 tests/real_hosts/test_comebacks.py has the parts that need real engines and systemd."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The socket on which people of this host ask the agent."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from pathlib import Path

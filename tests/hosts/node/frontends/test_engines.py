@@ -1,7 +1,5 @@
 """The volume plugin of a real node agent, asked as Docker and podman ask."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

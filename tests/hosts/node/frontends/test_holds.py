@@ -1,7 +1,5 @@
 """Holds with a real registry, node agent and driver: as `volstore run` and the helpers of mount(8) take them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Real mounts by a real agent and a real driver: exactly the desired state is reached."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

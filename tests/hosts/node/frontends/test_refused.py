@@ -1,7 +1,5 @@
 """Refused uses that come back: permanent mounts after a fence, and containers that stand by."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

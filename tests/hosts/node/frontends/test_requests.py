@@ -1,7 +1,5 @@
 """Requests to mount and unmount that fail, are repeated, forced or taken back."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

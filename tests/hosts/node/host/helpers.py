@@ -1,7 +1,5 @@
 """Helpers that the tests of disks on a host share."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import subprocess

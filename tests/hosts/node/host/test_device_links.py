@@ -1,7 +1,5 @@
 """The links to block volumes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.hosts.csi.fleet import Fleet

@@ -1,7 +1,5 @@
 """A disk leaves a host only when the kernel lets the agent open it alone."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

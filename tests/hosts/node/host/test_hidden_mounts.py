@@ -1,7 +1,5 @@
 """Mounts that no process has in its table hold a volume, too."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """Which stopped containers are started again, and which paths stay sealed."""
 
-from __future__ import annotations
-
 import pytest
 
 from volstore.hosts.node.holds import hold_stop

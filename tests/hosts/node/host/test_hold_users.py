@@ -1,7 +1,5 @@
 """Who still uses a volume: mounts in containers and open files count, copies of the host's mounts don't."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The agent removes only what is its own, and trusts only mounts that it can see."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """The path of a block volume never leads to the device that has taken the number of the volume's own device."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

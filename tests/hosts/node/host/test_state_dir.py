@@ -1,7 +1,5 @@
 """Whether a state directory may be used here."""
 
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A user's path never passes for its volume: not after a reboot, not inside another, and not when it is dead."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import fcntl

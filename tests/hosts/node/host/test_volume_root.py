@@ -1,7 +1,5 @@
 """What users get of a volume that was made from a class: its directory, with the class's owner and mode."""
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

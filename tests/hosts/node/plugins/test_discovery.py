@@ -1,7 +1,5 @@
 """Plugins that the agent finds in a directory."""
 
-from __future__ import annotations
-
 import os
 import socket
 import stat

@@ -1,7 +1,5 @@
 """How fence programs are run, and what their exits mean."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from unittest.mock import AsyncMock

@@ -1,7 +1,5 @@
 """Host volumes on a real host: made, kept, reported and removed by the real node agent."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Helpers that the tests of volumes that leave a host share."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

@@ -1,7 +1,5 @@
 """The agent is killed at every moment that matters, loses its memory, and wakes up after a reboot."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

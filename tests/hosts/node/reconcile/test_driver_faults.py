@@ -1,7 +1,5 @@
 """Each test is one thing that a real driver was seen to do."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """The disk with the node agent's records is full: volumes can leave the host, but none can come."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

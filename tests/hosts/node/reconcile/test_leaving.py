@@ -1,7 +1,5 @@
 """A volume leaves a host only when nothing there can write to it, and force gets it out without its plugin."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

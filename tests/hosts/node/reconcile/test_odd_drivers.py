@@ -1,7 +1,5 @@
 """Drivers with odd texts, or with a service that doesn't work, stall no node and give away no secret."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Attach and detach: a controller's calls by a real agent to a real driver, within their lease."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

@@ -1,7 +1,5 @@
 """Each rule of the pure core, switched off: the law of `test_steps` must find that it is missing."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 from types import ModuleType

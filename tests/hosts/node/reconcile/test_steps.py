@@ -1,7 +1,5 @@
 """Laws of the pure core, against the host, the driver and the registry of `unreliable.py`."""
 
-from __future__ import annotations
-
 from random import Random
 
 from tests.hosts.node.reconcile.unreliable import (

@@ -3,8 +3,6 @@
 The driver may carry out a call that seemed to fail, at any later moment until the same target's next two negations.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from random import Random
 

@@ -1,7 +1,5 @@
 """A host that gives a disk up finds and kills all its users, and nobody else. A loop device stands for DRBD's."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

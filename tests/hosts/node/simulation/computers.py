@@ -8,8 +8,6 @@ one that undoes isn't carried out any more once the same is set up again, nor on
 the same with success, nor what a driver that died had asked of the storage, once that was undone twice.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """The simulated hosts with holds: containers, fstab paths and commands that come, go and die at any moment."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections.abc import AsyncGenerator, Callable, Collection

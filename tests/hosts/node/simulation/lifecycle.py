@@ -4,8 +4,6 @@ The model driver's IDs are its names, so a new disk often has the ID of a delete
 the node agents: tests/hosts/node/lifecycle/ has their side.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Volstore's own rules, each switched off: one line of the product is another one, and a seed that notices."""
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import textwrap
@@ -87,7 +85,7 @@ def made(mistake: Mistake) -> Iterator[None]:
     assert source.count(mistake.right) == 1, f"{function.__qualname__} doesn't have it once: {mistake.right}"
     names: dict[str, Any] = {}
     exec(
-        "from __future__ import annotations\n" + source.replace(mistake.right, mistake.wrong),
+        source.replace(mistake.right, mistake.wrong),
         function.__globals__,
         names,
     )

@@ -1,8 +1,6 @@
 """The registry as an agent meets it: the real state machine and its real answers, over a network that delays, cuts and
 repeats. A request may arrive even if its sender gave up."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """The invariants (I1 to I7) that must always hold, checked from outside."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 

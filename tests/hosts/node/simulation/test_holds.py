@@ -1,7 +1,5 @@
 """Drawn runs with holds keep every rule, and the rules of holds are missed when they are switched off."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.hosts.node.simulation.holds import story

@@ -1,7 +1,5 @@
 """The rules of mounts hold while volumes come and go, and a delete that checks nothing is noticed."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.hosts.node.simulation.lifecycle import LifecycleWorld

@@ -1,7 +1,5 @@
 """Drawn runs keep every rule, and each of volstore's own rules is missed when it is switched off."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.hosts.node.simulation.mistakes import MISTAKES, made

@@ -1,7 +1,5 @@
 """One run: hosts with agents, a registry, claimants and faults, all drawn from one seed."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Helpers that the tests of access control over HTTP share."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Tokens, policies and bootstrap over a real socket: answers that have a secret only once, and refusals of invalid
 tokens."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

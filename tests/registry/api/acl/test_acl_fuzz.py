@@ -1,7 +1,5 @@
 """With access control: every request gets a documented answer, and no invented token is accepted."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """When a request is authorized, and again; and how much one token may ask."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from typing import Any

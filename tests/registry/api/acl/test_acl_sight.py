@@ -1,7 +1,5 @@
 """Visibility over a real socket: lists and searches leave out objects that the token may not see."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Any
 

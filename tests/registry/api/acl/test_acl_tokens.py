@@ -1,7 +1,5 @@
 """Tokens as today's tools make, read and change them: nothing that they ask for is passed over."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncIterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Helpers that the tests of the node agents' routes share."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Any
 

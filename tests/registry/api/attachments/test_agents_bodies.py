@@ -1,7 +1,5 @@
 """The bodies of node agents have the bounds of all others."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.registry.http.conftest import Api

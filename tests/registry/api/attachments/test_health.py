@@ -1,7 +1,5 @@
 """Hosts with agents in `operator health` and in the metrics."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """A node agent's routes: its work and who sees it, its reports, outcomes, fences and drains."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Allocations over HTTP: stubs as Nomad lists them, checked against Go's types, and given back field by field."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """A scheduler learns of attachments by a claim that waits, and by reading the volume."""
 
-from __future__ import annotations
-
 import asyncio
 from hashlib import sha256
 from typing import Any

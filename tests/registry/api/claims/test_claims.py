@@ -1,7 +1,5 @@
 """Claims over HTTP: bodies, answers, the visibility of secrets, detaching, and a volume's claimants."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """`filter`, paging and unknown parameters on every list, through real requests."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """An object that shows many other rows is rendered in slices, once for equal callers, and looks the same."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from typing import Any

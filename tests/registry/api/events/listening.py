@@ -1,7 +1,5 @@
 """A listener of the event stream, for tests: lines as they come, heartbeats aside."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

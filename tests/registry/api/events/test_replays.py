@@ -1,7 +1,5 @@
 """Streams that begin in the past: hundreds do so at once when their node dies, and must not hold the others."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable

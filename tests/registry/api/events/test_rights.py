@@ -1,7 +1,5 @@
 """The rights for streams, and that a stream ends when its right is lost."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

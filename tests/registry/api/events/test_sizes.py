@@ -1,7 +1,5 @@
 """The buffer counts what its entries hold while nobody renders them."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 from tests.registry.http.conftest import Api

@@ -1,7 +1,5 @@
 """A stream sleeps through the changes that don't concern it, and misses nothing by that."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

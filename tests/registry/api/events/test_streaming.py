@@ -1,7 +1,5 @@
 """The event stream over HTTP: its events, their order, and its end."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """The checks of full volumes and the notices, and what each reader sees of them."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Host volumes over HTTP, as Nomad's command line, its client and Terraform's provider ask for them."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 from urllib.parse import urlencode

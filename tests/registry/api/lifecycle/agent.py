@@ -1,7 +1,5 @@
 """A node whose agent makes its operations' calls to model drivers, over the API's routes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

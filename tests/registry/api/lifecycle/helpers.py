@@ -1,7 +1,5 @@
 """Helpers that the tests of the routes of operations share."""
 
-from __future__ import annotations
-
 WRITER = {"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}
 WRITES = 'plugin { policy = "read" }\nnamespace "other" { policy = "write" }\n'
 

@@ -1,7 +1,5 @@
 """Nomad's recorded life of volumes, against a model of its driver: answers, texts, calls and rights."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import replace

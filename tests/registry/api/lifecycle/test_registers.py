@@ -1,7 +1,5 @@
 """Disks that were only registered: what a request learns from the driver, what it only warns of, and whose they are."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.registry.api.lifecycle.agent import ABLE, Agent

@@ -1,7 +1,5 @@
 """The routes of operations beyond Nomad's recorded walk: waiting, rights, secrets, and what Terraform needs."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

@@ -1,7 +1,5 @@
 """Helpers that the tests of logins share."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """From claims to roles and policies: which claims match rules, and which rights they never give."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

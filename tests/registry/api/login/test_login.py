@@ -1,7 +1,5 @@
 """Logging in over real sockets, by an identity provider that others wrote (oidc-provider-mock)."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncIterator
 from typing import Any

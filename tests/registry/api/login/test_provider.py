@@ -1,7 +1,5 @@
 """Anybody may try to log in, so asking a provider must cost a node little."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import sys

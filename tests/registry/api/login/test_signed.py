@@ -1,7 +1,5 @@
 """Tokens that are signed wrongly in every known way prove nothing."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

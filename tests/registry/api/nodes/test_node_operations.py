@@ -1,7 +1,5 @@
 """Drains, eligibility and allocations of nodes, as Nomad's command line and client ask for them."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Node pools: the two that are always there, those that are made, and those that come with their first node."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

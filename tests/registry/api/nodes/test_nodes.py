@@ -1,7 +1,5 @@
 """Nodes report themselves and their plugins, and plugins are what their nodes make them."""
 
-from __future__ import annotations
-
 from typing import Any
 from urllib.parse import urlencode
 

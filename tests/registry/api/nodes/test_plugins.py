@@ -1,7 +1,5 @@
 """A single plugin: dates, and the jobs that run its instances."""
 
-from __future__ import annotations
-
 from tests.registry.http.conftest import Api
 
 

@@ -1,7 +1,5 @@
 """Helpers that the tests of the operator's routes share."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, replace
 from typing import Any

@@ -1,7 +1,5 @@
 """A dead host is one problem of health, with its effects below it."""
 
-from __future__ import annotations
-
 from tests.problems import details
 from tests.registry.api.attachments.helpers import fleet, put
 from tests.registry.api.helpers import join

@@ -1,7 +1,5 @@
 """Answers about a node and its cluster have the form that the nomad commands read."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The log over HTTP: which lines, and whose."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import aiohttp

@@ -1,7 +1,5 @@
 """The operator's routes: refusals, forwarding to the leader, and a server's own figures."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """A node's facts about its own host."""
 
-from __future__ import annotations
-
 from tests.registry.http.conftest import Api
 
 

@@ -1,7 +1,5 @@
 """A plugin's registered storage, in pages, for callers that may list it."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.registry.http.conftest import Api

@@ -1,7 +1,5 @@
 """A list is from one moment, whatever its length, and cached lists are only used while they are valid."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

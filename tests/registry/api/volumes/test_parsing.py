@@ -1,8 +1,6 @@
 """Volume files are parsed for callers that may register, with the errors of the command line, and nothing is
 registered."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.registry.http.conftest import Api

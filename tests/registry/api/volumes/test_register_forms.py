@@ -1,7 +1,5 @@
 """The two forms of a volume, with top-level modes and with capabilities; registers that only create; large batches."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Registering as today's Nomad: namespaces in bodies, warnings, rights, and the modes of use."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Any
 

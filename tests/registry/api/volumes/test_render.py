@@ -1,7 +1,5 @@
 """Each field of a row is under its own name in the view."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import UNSET

@@ -1,7 +1,5 @@
 """The catalog has the table's volumes whatever happens between and during searches, and reads only what changed."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

@@ -1,7 +1,5 @@
 """A client that follows a list by its changes has the same list as one that reads all of it."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """Finding volumes: by any part of their names, by state, in any order, with counts; all of it bounded."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

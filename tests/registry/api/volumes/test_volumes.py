@@ -1,7 +1,5 @@
 """Lists, reads, registers and deregisters of volumes, as clients see them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """A state with policies and tokens, and a sample of every command with the callers that may send it."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 
 from tests.registry.core.machine import SECOND, Machine, allocation, grant_token, node, put_node, put_volumes, volume

@@ -1,7 +1,5 @@
 """Draws the rules of policies for property tests."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from volstore.registry.core.acl.rights import AREAS, CAPABILITIES, NamedRule, Rules

@@ -1,7 +1,5 @@
 """Policies, tokens and namespaces in the state machine: storage, refusals, and the right to write."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Laws of access control for any commands in any order: one state on all members, and no right without a grant."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """Roles, tokens and sessions of level 3 in the state machine: how long they last, and what ends with what."""
 
-from __future__ import annotations
-
 from tests.registry.core.acl.access import hashed, prepared
 from tests.registry.core.machine import Machine, grant_token
 from volstore.registry.core.acl.commands import (

@@ -1,7 +1,5 @@
 """Restores that keep access control and replace everything else."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 
 from tests.registry.core.machine import Machine, grant_token, volume

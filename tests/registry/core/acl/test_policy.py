@@ -1,7 +1,5 @@
 """A policy's text in HCL and JSON: valid ones, refusals with their texts, and hostile input."""
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import suppress

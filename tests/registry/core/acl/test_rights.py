@@ -1,7 +1,5 @@
 """The rights from policies: expansions, globs, denials, and laws for all policies."""
 
-from __future__ import annotations
-
 import fnmatch
 import itertools
 from random import Random

@@ -1,7 +1,5 @@
 """For any policies, an explanation agrees with the decision and names the deciding rule."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Helpers that the tests of attachments share."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.registry.core.machine import Machine, allocation, controller, fingerprint, node, put_managed_node, volume

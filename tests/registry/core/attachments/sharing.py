@@ -1,7 +1,5 @@
 """Builds states in which several registered volumes are one disk."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Attachments, operations and fences as commands move them, and the laws that no order of commands breaks."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Claims as `volstore mount` takes them: shared by readers, and taken back after a release."""
 
-from __future__ import annotations
-
 from tests.registry.core.attachments.helpers import fleet, release, report, take, the
 from tests.registry.core.machine import Machine, drain_node, volume
 from volstore.registry.core.attachments.rows import ATTACHED

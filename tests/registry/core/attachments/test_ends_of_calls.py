@@ -1,7 +1,5 @@
 """What ends a controller's call, and what doesn't."""
 
-from __future__ import annotations
-
 from tests.problems import of_registry
 from tests.registry.core.attachments.calls import answer, detaching
 from tests.registry.core.attachments.helpers import call, fleet, managed, release, report, row, take, the

@@ -1,7 +1,5 @@
 """Who makes a controller's calls, and how many at once."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

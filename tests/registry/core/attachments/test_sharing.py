@@ -1,7 +1,5 @@
 """Two registered volumes that are one disk, modes that change between claims, and nodes with and without an agent."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

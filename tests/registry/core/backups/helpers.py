@@ -1,7 +1,5 @@
 """Helpers that the tests of restores of the registry share."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 
 from tests.registry.core.machine import Machine

@@ -1,7 +1,5 @@
 """After a recovery, or a restore into another cluster, no volume is given away that some host may have."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from hashlib import sha256
 from random import Random

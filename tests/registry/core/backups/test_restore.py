@@ -1,7 +1,5 @@
 """A backup that comes through the log, piece by piece: all of it or nothing, and indexes only go up."""
 
-from __future__ import annotations
-
 import gc
 import weakref
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """Fences of hosts with volumes that the registry doesn't list, and controllers that know only their own host."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.registry.core.attachments.helpers import fleet, release, row, take, the

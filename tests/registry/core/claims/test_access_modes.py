@@ -1,7 +1,5 @@
 """The mode in which a volume is used: open until the first claim, fixed until the last is gone."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.registry.core.machine import Machine, allocation, machine_with_plugin, node, put_node, volume

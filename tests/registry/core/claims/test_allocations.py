@@ -1,7 +1,5 @@
 """Allocations: a report's required fields, that it replaces the last one, and its waiters."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """How claims end: released, with their allocation or node, or detached; and what of it is kept."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.registry.core.claimable import RELEASED, claimable, held, release, set_status, take

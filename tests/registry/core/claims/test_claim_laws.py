@@ -1,7 +1,5 @@
 """Laws of claims, for any sequence of reports, claims, releases, losses and sweeps."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Claims: which ones are compatible, the texts of refusals, and the waiters that a claim wakes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

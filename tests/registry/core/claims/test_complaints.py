@@ -1,7 +1,5 @@
 """Complaints from Nomad's trackers about volumes that nobody can free, and how each case ends here."""
 
-from __future__ import annotations
-
 from tests.registry.core.machine import Machine, allocation, claim_volume, machine_with_plugin, volume
 from tests.registry.server.leader.sweep import abandoned
 from volstore.registry.core.claims.allocation_commands import DeleteAllocation, PutAllocationsAnywhere

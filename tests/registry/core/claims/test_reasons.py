@@ -1,8 +1,6 @@
 """Every refusal of a claim with its code. The last column is the code that a node agent reads from the text alone,
 as it must with an older server; it is given only where it differs."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """The turn to change a shared volume group, step by step. tests/hosts/node/test_group_locks.py draws the races."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

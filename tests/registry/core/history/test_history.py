@@ -1,7 +1,5 @@
 """A volume's history is in order, can be undone to any moment, and is the same on every member."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from hashlib import sha256
 from unittest import mock

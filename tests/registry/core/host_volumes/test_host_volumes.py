@@ -1,7 +1,5 @@
 """Host volumes: made on a node, ready by its word, used by allocations, removed by its agent."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

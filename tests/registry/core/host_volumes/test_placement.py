@@ -1,7 +1,5 @@
 """Constraints on the nodes of host volumes, by Nomad's operands."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """The state machine of the tests, with the commands of level 1."""
 
-from __future__ import annotations
-
 from tests.registry.core import machine as current
 from tests.registry.core.backups.helpers import stage
 from tests.registry.core.machine import allocation, node, volume

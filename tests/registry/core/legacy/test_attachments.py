@@ -1,7 +1,5 @@
 """Attachments under the retired commands, where they differ from the current ones."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.registry.core.legacy.machine import Machine

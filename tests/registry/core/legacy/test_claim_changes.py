@@ -1,7 +1,5 @@
 """A command that changes many claims leaves the very bytes that level 1 left, which ended them one after the other."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """The claims and the reports of allocations of level 1, where they differ from the current ones."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Feature levels: the commands that a build may send to older members, and those that it may get itself."""
 
-from __future__ import annotations
-
 from copy import copy
 
 import msgspec

@@ -1,7 +1,5 @@
 """Reports of nodes before level 3."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.registry.core.legacy.machine import Machine, machine_with_plugin

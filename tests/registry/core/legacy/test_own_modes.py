@@ -1,7 +1,5 @@
 """Volumes from before level 3 keep the modes that they were registered with, whatever their capabilities say."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.registry.core.machine import Machine, allocation, machine_with_plugin, volume

@@ -1,7 +1,5 @@
 """The register of level 1, where it differs from the current one."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.registry.core.legacy.machine import machine_with_plugin

@@ -1,7 +1,5 @@
 """Restores and recoveries under the retired commands."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 
 from msgspec.structs import replace

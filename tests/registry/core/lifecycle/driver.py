@@ -3,8 +3,6 @@
 By itself it behaves like the hostpath driver. Each of its quirks is something that a real driver does.
 """
 
-from __future__ import annotations
-
 from dataclasses import KW_ONLY, dataclass
 from itertools import count
 

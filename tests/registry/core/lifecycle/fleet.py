@@ -1,7 +1,5 @@
 """A state machine with two nodes whose agents run plugin "p", and short words for the life of volumes."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Helpers that the tests of operations on volumes share."""
 
-from __future__ import annotations
-
 from tests.problems import of_registry
 from tests.registry.core.lifecycle.fleet import wanted
 from volstore.registry.core.lifecycle.commands import CreateVolumes, DeleteVolume, TakeSnapshots, WantedSnapshot

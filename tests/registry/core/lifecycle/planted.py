@@ -4,8 +4,6 @@ Each names the quirks and acts that show it, so that one of the first seeds does
 `python -m tests.registry.core.lifecycle.planted` prints which.
 """
 
-from __future__ import annotations
-
 import sys
 from types import SimpleNamespace
 from typing import NamedTuple

@@ -7,8 +7,6 @@ backup may be saved and restored between any two steps.
 `python -m tests.registry.core.lifecycle.simulation 500` tries so many seeds.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from functools import partial

@@ -1,7 +1,5 @@
 """Operations on volumes, one rule at a time. The simulation mixes them."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """What keeps data safe from drivers' quirks and users' slips, one case at a time. The simulation mixes them."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

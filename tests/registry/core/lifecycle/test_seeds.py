@@ -1,7 +1,5 @@
 """The simulation keeps its promises, and notices each fault that is planted in the rules."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """What the simulation's users and operators do, slips included. Each act tells the witness what it has asked for."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from tests.registry.core.lifecycle.fleet import NODES, SECRETS, wanted

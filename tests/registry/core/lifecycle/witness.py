@@ -4,8 +4,6 @@ It tells disks and snapshots apart as objects, never by name or ID, and uses non
 registry it takes only what a user could list.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from volstore.registry.core.lifecycle.rows import DELETE, DELETE_SNAPSHOT, DONE, is_inconsistent

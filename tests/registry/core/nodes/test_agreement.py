@@ -1,7 +1,5 @@
 """Nodes that disagree about a plugin."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.registry.core.machine import Machine, controller, fingerprint, node, volume

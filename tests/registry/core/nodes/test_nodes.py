@@ -1,7 +1,5 @@
 """Nodes: reports, secrets, statuses, and which plugins they make."""
 
-from __future__ import annotations
-
 import hashlib
 
 import pytest

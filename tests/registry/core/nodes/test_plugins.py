@@ -1,7 +1,5 @@
 """Plugins' dates: kept once a command of the level that keeps them was applied."""
 
-from __future__ import annotations
-
 from tests.registry.core.machine import Machine, machine_with_plugin
 from volstore.registry.core.nodes.rows import plugin_dates
 

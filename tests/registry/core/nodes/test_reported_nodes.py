@@ -1,7 +1,5 @@
 """Nodes as level 3 reports them, beside rows of earlier levels."""
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from tests.registry.core.machine import Machine, controller, fingerprint, node, put_node

@@ -1,7 +1,5 @@
 """A state with a row in every table, for the tests of snapshots."""
 
-from __future__ import annotations
-
 from tests.registry.core.machine import Machine, claim, volume
 from volstore.registry.core.claims.rows import Allocation
 from volstore.registry.core.nodes.commands import DeleteNode

@@ -1,7 +1,5 @@
 """Helpers that the tests of snapshots and feature levels share."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 
 from tests.registry.core.machine import Machine

@@ -1,7 +1,5 @@
 """The garbage collector doesn't track stored values, and rows share empty mappings without changing them."""
 
-from __future__ import annotations
-
 import gc
 
 from volstore.registry.core.legacy.commands import RegisterVolumesV1

@@ -1,7 +1,5 @@
 """Idempotency keys: the first outcome again, for ten minutes of log time, never evicted early."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.registry.core.machine import SECOND, Machine, machine_with_plugin, put_volumes, volume

@@ -1,7 +1,5 @@
 """Shared values save memory and change no byte."""
 
-from __future__ import annotations
-
 from msgspec.msgpack import decode, encode
 
 from volstore.registry.core.store.interning import LONGEST, MOST, first_seen, shared

@@ -1,7 +1,5 @@
 """Log time: only measures move it, regardless of wall clocks; and everything that depends on it."""
 
-from __future__ import annotations
-
 import hashlib
 
 import pytest

@@ -1,7 +1,5 @@
 """Long lists are checked for changes without a walk, and no change is missed."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

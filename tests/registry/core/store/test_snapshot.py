@@ -1,7 +1,5 @@
 """Snapshots: the same state gives the same bytes, in bounded pieces, and nothing else is accepted."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

@@ -1,7 +1,5 @@
 """A model of what a node's jobs do with restic. Its targets are dictionaries, and a disk's content is one text."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from hashlib import sha256
 

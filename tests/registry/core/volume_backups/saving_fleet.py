@@ -1,7 +1,5 @@
 """A fleet whose nodes also run the jobs of backups."""
 
-from __future__ import annotations
-
 import json
 
 from msgspec.structs import replace

@@ -10,8 +10,6 @@ delete by their volumes' names, leave the target and return. Beside the promises
 `python -m tests.registry.core.volume_backups.shared_target 200` tries so many seeds.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from copy import deepcopy

@@ -11,8 +11,6 @@ renamed and made again, and the registry is restored. After each step:
 `python -m tests.registry.core.volume_backups.simulation 200` tries so many seeds.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from random import Random

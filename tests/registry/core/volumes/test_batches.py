@@ -1,7 +1,5 @@
 """A batch of new volumes is stored at once. It must leave the same state as one volume after the other."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from unittest.mock import patch
 

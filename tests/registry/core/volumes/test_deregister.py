@@ -1,7 +1,5 @@
 """Deregistering: exact ID, in use, force, and what leaves with the volume."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.registry.core.machine import Machine, claim, machine_with_plugin, volume

@@ -1,7 +1,5 @@
 """Which volumes are one disk, found without looking at the others."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Lists: their order and filters, and that a page's cost depends only on its rows."""
 
-from __future__ import annotations
-
 from itertools import islice
 
 import pytest

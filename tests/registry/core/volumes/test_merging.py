@@ -1,7 +1,5 @@
 """Registering again: what becomes of each field, while the volume is unused and while it is in use."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.registry.core.machine import (

@@ -1,7 +1,5 @@
 """Registering: every rule, its order, its status and its words."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.registry.core.machine import Machine, claim, machine_with_plugin, put_volumes, volume

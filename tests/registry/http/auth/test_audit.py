@@ -1,7 +1,5 @@
 """The audit log: entries before and after requests, rotated files, and full disks."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

@@ -1,7 +1,5 @@
 """Pages of members may ask, those of other sites get no answer that a browser would show them, and change nothing."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Without access control a node serves its own pages and clients that aren't browsers, but no pages of other sites."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """A 403 names the right that lacks."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Any
 

@@ -4,8 +4,6 @@ One of each kind that was or could be harmful: the decoded value is far larger t
 unusual path. Routes may refuse them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Hostile bodies that fit a route's own schema, so that the route doesn't refuse them at their first key."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Every body is either read correctly or refused with the place of its error. A refused one changes nothing."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Indenting in pieces gives the same bytes as indenting at once."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from hypothesis import given

@@ -1,8 +1,6 @@
 """Large bodies: reading in turns gives the same result as reading at once, the cost is limited, and bodies of
 unauthorized callers aren't read."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -1,7 +1,5 @@
 """Keys of bodies: in any case where no other is exact, and refused by name where nobody reads them."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The quick way of reading JSON takes nothing that the strict one refuses, and reads everything alike."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

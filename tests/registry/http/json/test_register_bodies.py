@@ -1,7 +1,5 @@
 """The bodies that clients send for a register, and the limits of their fields."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What callers hold: connections by client, waiters, and long answers."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Many TLS handshakes at once don't hold up the loop: 300 of them deposed a leader."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """An ordinary caller has little work in the log at a time, however many short requests it sends."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from functools import partial

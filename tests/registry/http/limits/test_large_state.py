@@ -1,7 +1,5 @@
 """Work on many rows, or on large ones, lets others run. `tests.bench.large_state` measures the time."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from unittest.mock import patch

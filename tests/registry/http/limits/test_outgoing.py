@@ -1,7 +1,5 @@
 """Large answers: shared bodies count once, and the slowest readers are closed to make room."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import socket

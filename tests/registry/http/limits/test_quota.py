@@ -1,7 +1,5 @@
 """A token can't make the members hold more and more: a full namespace refuses what makes it grow, and nothing else."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import AsyncIterator

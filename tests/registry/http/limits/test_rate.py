@@ -1,7 +1,5 @@
 """A caller's token bucket, with the test's clock."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Costly work takes turns: callers alternate, each has a share of long answers, and the loop rests for writes."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator

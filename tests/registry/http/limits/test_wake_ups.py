@@ -1,7 +1,5 @@
 """A plugin update that rolls through a fleet wakes the waiters of its volumes at a limited rate, and loses nothing."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Every operation of the API, and a valid body for each."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.registry.http.conftest import stub, volume

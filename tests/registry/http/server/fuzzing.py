@@ -1,7 +1,5 @@
 """Serves the API in a thread, for fuzzers that block."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`commit` is the only way from an endpoint to the log, and trusts no refusal of an old state."""
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Properties of all routes: methods, headers, regions, layout, and that the served routes are the documented ones."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

@@ -1,7 +1,5 @@
 """Whatever a client sends, it gets an answer that the document allows: never a 500, never a hang, no state changed."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """An Idempotency-Key makes a repeated write happen once, and stands for one request only."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.registry.http.conftest import Api, volume

@@ -1,7 +1,5 @@
 """No part of a request is ignored in silence: it is named in a warning, or refused where ignoring it could harm."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

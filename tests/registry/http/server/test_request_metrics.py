@@ -1,7 +1,5 @@
 """A node notices that its event loop stood still."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

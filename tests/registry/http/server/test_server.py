@@ -1,7 +1,5 @@
 """The server around the endpoints: limits, framing, faults, identities of requests, and its end."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

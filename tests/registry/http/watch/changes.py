@@ -1,7 +1,5 @@
 """Draws sequences of changes to the registry, for laws of blocking queries and lists."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Helpers that the tests of blocking queries share."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Blocking queries over HTTP: no change is missed, nobody waits for nothing, nothing is left behind."""
 
-from __future__ import annotations
-
 import asyncio
 import resource
 

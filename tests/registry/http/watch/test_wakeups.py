@@ -1,7 +1,5 @@
 """A law: a waiter is answered after any change of its answer, and hardly ever otherwise."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

@@ -1,7 +1,5 @@
 """Waiters wake for changes that concern them, as exactly as possible, and leave nothing behind."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import sys

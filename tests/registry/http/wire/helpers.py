@@ -1,7 +1,5 @@
 """Helpers that the tests of raw connections share."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 

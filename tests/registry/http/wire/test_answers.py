@@ -1,7 +1,5 @@
 """The status lines and headers of answers, as they stand on the wire."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import re

@@ -1,7 +1,5 @@
 """Fails when an upgrade of aiohttp changes the private names that `connection.py` uses."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

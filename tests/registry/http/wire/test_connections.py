@@ -1,7 +1,5 @@
 """Limits of connections and of heads, tested with raw sockets: each refusal is clear, and none touches the others."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Clients that lie about the end of a request, its host or its type: they have no effect, and others are served."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

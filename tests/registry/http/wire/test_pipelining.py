@@ -1,7 +1,5 @@
 """Requests that arrive before an earlier one is answered, or in pieces, and clients that leave meanwhile."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

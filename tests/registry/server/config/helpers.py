@@ -1,7 +1,5 @@
 """Helpers that the tests of the servers' configuration share."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

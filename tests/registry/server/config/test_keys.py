@@ -1,7 +1,5 @@
 """Files of encryption keys: who may read them."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

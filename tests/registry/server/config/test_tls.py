@@ -1,7 +1,5 @@
 """The TLS contexts from a node's files, and the errors for files that other members would refuse."""
 
-from __future__ import annotations
-
 import datetime
 import re
 import ssl

@@ -1,7 +1,5 @@
 """The leader's sweep, without a server."""
 
-from __future__ import annotations
-
 from itertools import islice
 
 from volstore.registry.core.commands import Command

@@ -1,7 +1,5 @@
 """Members that are away for too long are removed by the leader, but never so that fewer than three voters stay."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The keys that members share: each member gets all, no outsider gets a new one, and none is lost."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from unittest.mock import Mock
 

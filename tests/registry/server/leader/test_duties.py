@@ -1,7 +1,5 @@
 """The leader's duties: it marks silent nodes down, keeps others, and sweeps abandoned claims. Other members don't."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The leader's time-outs of nodes, with time in the test's hands."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -1,7 +1,5 @@
 """The leader saves backups by itself, each when it is due, and says why it can't."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

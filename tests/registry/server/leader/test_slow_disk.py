@@ -1,8 +1,6 @@
 """A leader hands over because of its disk only if that makes writes quicker. The log is real, and the disks are in
 memory."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

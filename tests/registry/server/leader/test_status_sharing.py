@@ -1,7 +1,5 @@
 """A server knows the problems of all servers without asking them."""
 
-from __future__ import annotations
-
 import time
 
 import msgspec

@@ -1,7 +1,5 @@
 """The sweep frees abandoned claims, a bounded number at a time, and none whose allocation may still run."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.registry.core.machine import (

@@ -1,7 +1,5 @@
 """A member moves log time before it proposes a token with a TTL, even if the member was far behind."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import cast
 
