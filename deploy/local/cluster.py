@@ -27,13 +27,13 @@ from pathlib import Path
 import secured
 
 from volstore.cli.nodes.heartbeats import Heartbeats
-from volstore.cli_common import contexts
-from volstore.cli_common.output import Failed
 from volstore.client import ClientError, Connection, SyncClient
 from volstore.client.connection import DEFAULT_ADDRESS
 from volstore.common.text import host_and_port
 from volstore.linux.mounts import mountinfo
 from volstore.registry.server.sample import sample_report
+from volstore.terminal import contexts
+from volstore.terminal.output import Failed
 
 SERVERS = ("s1", "s2", "s3")
 START_WITHIN, STOP_WITHIN = 60.0, 20.0

@@ -6,7 +6,7 @@ from importlib.metadata import version
 import click
 
 from volstore.cli import PROGRAM, volstore
-from volstore.cli_common.arguments import HELP_OPTIONS, Commands
+from volstore.terminal.arguments import HELP_OPTIONS, Commands
 
 _WIDTH = 78
 

@@ -100,7 +100,7 @@ async def test_a_person_is_asked_before_a_class_loses_a_safeguard(cli, registry,
     row = registry.state.classes.get("a")
     refused = await cli("class", "apply", "bare.hcl", stdin=b"y\n")
     assert (refused.code, "give --yes" in refused.stderr, registry.state.classes.get("a")) == (1, True, row)
-    monkeypatch.setattr("volstore.cli_common.questions.has_terminal", lambda: True)
+    monkeypatch.setattr("volstore.terminal.questions.has_terminal", lambda: True)
     declined = await cli("class", "apply", "bare.hcl", stdin=b"n\n")
     assert (declined.code, f"loses {line}, " in declined.stderr, registry.state.classes.get("a")) == (1, True, row)
     assert (await cli("class", "apply", "--yes", "bare.hcl")).code == 0

@@ -107,7 +107,7 @@ async def test_a_fence_by_hand_says_what_it_needs_and_asks_on_a_terminal(registr
     assert "it has no fence device" in (await cli("node", "fence", "--power-off", "n1")).stderr
     questions = []
     with monkeypatch.context() as terminal:
-        terminal.setattr("volstore.cli_common.questions.has_terminal", lambda: True)
+        terminal.setattr("volstore.terminal.questions.has_terminal", lambda: True)
         terminal.setattr(fences.click, "confirm", lambda question, err: questions.append(question))
         assert (await cli("node", "fence", "--force", "n1")).code == 1
     assert ("be reset before" in questions[0], registry.state.attachments.host("n1").fenced) == (True, False)

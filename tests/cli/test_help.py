@@ -9,8 +9,8 @@ import pytest
 
 from tests.cli.conftest import Cli
 from volstore.cli import volstore
-from volstore.cli_common import contexts
-from volstore.cli_common.names import FIRST_SCREENS, INSTEAD, SECOND_NAMES
+from volstore.terminal import contexts
+from volstore.terminal.names import FIRST_SCREENS, INSTEAD, SECOND_NAMES
 
 
 def commands(group: click.Group, context: click.Context) -> Iterator[tuple[str, click.Command, click.Context]]:

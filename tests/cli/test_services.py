@@ -70,7 +70,7 @@ async def test_a_stop_asks_a_person_before_it_may_delete_data(
     machine.done(ReportFindings(*KEY, "a", "run", Inventory(), Findings(misplaced=misplaced)))
     registry, url = await registries()
     registry._machine.load(list(machine.state.capture().chunks()))()
-    monkeypatch.setattr("volstore.cli_common.questions.has_terminal", lambda: by_hand)
+    monkeypatch.setattr("volstore.terminal.questions.has_terminal", lambda: by_hand)
     monkeypatch.setattr("click.confirm", lambda question, err: answer and misplaced in question)
     await cli("service", "stop", "--detach", "v", "--address", url)
     assert json.loads((await cli("service", "status", "--json", "v", "--address", url)).stdout)["DesiredState"] == state

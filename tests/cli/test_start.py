@@ -11,7 +11,7 @@ import click
 import pytest
 
 from volstore.cli import volstore
-from volstore.cli_common.names import FIRST_SCREENS, SUMMARIES
+from volstore.terminal.names import FIRST_SCREENS, SUMMARIES
 
 pytestmark = pytest.mark.main_job
 
@@ -22,7 +22,7 @@ from volstore.cli import main
 code = main(sys.argv[1:])
 print(json.dumps([code, sorted(set(sys.modules) - before)]), file=sys.stderr)
 """
-LIGHT_PACKAGES = {"cli", "cli_common", "client", "common", "protocol"}
+LIGHT_PACKAGES = {"cli", "terminal", "client", "common", "protocol"}
 SLOW_IN_THE_STANDARD_LIBRARY = {"asyncio", "concurrent", "ctypes", "decimal", "logging"}
 
 

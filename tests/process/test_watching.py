@@ -14,9 +14,9 @@ import aiohttp
 import pytest
 
 from tests.process.agents import Agent, add_plugin, agents, formed, until, volume
-from volstore.cli_common.output import echo
-from volstore.cli_common.watching import _NotingClient, _Watch
 from volstore.client import Connection, SyncClient, members_of
+from volstore.terminal.output import echo
+from volstore.terminal.watching import _NotingClient, _Watch
 
 WATCH = [sys.executable, "-m", "volstore", "volume", "status", "-watch"]
 

@@ -11,7 +11,6 @@ from tests.hosts.csi.world import needs_root
 from tests.hosts.node.backups.servers import program
 from tests.releases import backup_target, trees
 from tests.releases.site import running
-from volstore.cli_common import contexts
 from volstore.common import other_servers
 from volstore.hosts.node.backups import batches
 from volstore.hosts.node.holds.bare_containers import BareContainers
@@ -25,6 +24,7 @@ from volstore.hosts.node.replicas.tunnel_store import TunnelStore
 from volstore.linux.mounts.mountinfo import MountTable
 from volstore.registry.core.codec import decode, encode
 from volstore.registry.core.fsm import Fsm
+from volstore.terminal import contexts
 
 ARCHIVES = sorted(
     str(one.relative_to(trees.RECORDS))

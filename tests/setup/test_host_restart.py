@@ -9,9 +9,9 @@ import pytest
 
 from volstore import shipped
 from volstore.cli.operator import host_restart
-from volstore.cli_common.output import Failed
 from volstore.plugins.replicated import setup as replicated
 from volstore.setup.machine import Machine
+from volstore.terminal.output import Failed
 
 UNITS = ("volstore.service", "volstore-dir.service", "volstore-node.service")
 

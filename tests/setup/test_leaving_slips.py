@@ -9,10 +9,10 @@ import pytest
 
 from tests.hosts.csi.world import needs_root, until
 from tests.process.sites import a_site, left_on, remove, restart
-from volstore.cli_common import questions
 from volstore.linux import syscalls
 from volstore.linux.mounts import mountinfo
 from volstore.setup.services import Processes
+from volstore.terminal import questions
 
 pytestmark = pytest.mark.timeout(600)
 

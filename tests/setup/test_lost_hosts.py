@@ -15,10 +15,10 @@ from tests.process.builds import PREVIOUS_RELEASE
 from tests.process.sites import a_site, node_body
 from tests.releases.trees import check_out
 from volstore.cli.operator import host_restart
-from volstore.cli_common.output import Failed
 from volstore.client import Unreachable
 from volstore.setup.members import without
 from volstore.setup.services import Processes
+from volstore.terminal.output import Failed
 
 
 @contextmanager

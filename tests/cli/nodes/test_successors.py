@@ -10,7 +10,6 @@ import pytest
 from volstore.cli.nodes import successors
 from volstore.cli.setup import node as setup_node
 from volstore.cli.setup import server as setup_server
-from volstore.cli_common import node_socket
 from volstore.client import HttpError
 from volstore.plugins.dir.plugin import FOLDER_KEY
 from volstore.plugins.lvm.controller import LOCAL_KEY, SHARED_KEY
@@ -18,6 +17,7 @@ from volstore.plugins.replicated.settings import Settings
 from volstore.protocol.plugin_properties import Properties, attribute_prefix, socket_attribute
 from volstore.protocol.replicas import RESETS
 from volstore.setup import run_unit
+from volstore.terminal import node_socket
 
 
 def plugin(id, folder, key="", **declared):

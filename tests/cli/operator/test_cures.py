@@ -10,9 +10,9 @@ import click
 import pytest
 
 from volstore.cli import volstore
-from volstore.cli_common.names import SECOND_NAMES
 from volstore.registry.api.health import checks
 from volstore.registry.core.problem import KINDS, Problem
+from volstore.terminal.names import SECOND_NAMES
 
 SOURCE = Path(checks.__file__).parents[2]
 WORDING = [

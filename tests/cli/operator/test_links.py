@@ -6,7 +6,7 @@ import pytest
 
 from volstore.cli.operator import init
 from volstore.cli.volumes import export
-from volstore.cli_common.output import Failed
+from volstore.terminal.output import Failed
 
 
 def test_an_export_replaces_the_link(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from tests.cli.conftest import Cli
 from tests.cli.recorded import RecordedServer
-from volstore.cli_common.output import table
+from volstore.terminal.output import table
 
 
 def member(name: str, host: str, status: str = "alive") -> dict[str, Any]:

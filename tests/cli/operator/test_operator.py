@@ -319,7 +319,7 @@ async def test_only_a_members_directory_is_recovered_and_only_after_a_yes(cli: C
     piped = await cli("operator", "recover", "data", stdin=b"y\n")
     assert (piped.code, piped.stderr.endswith("give --yes\n"), recovered) == (1, True, [])
     assert ((await cli("operator", "recover", "--yes", "data")).code, len(recovered)) == (0, 1)
-    monkeypatch.setattr("volstore.cli_common.questions.has_terminal", lambda: True)
+    monkeypatch.setattr("volstore.terminal.questions.has_terminal", lambda: True)
     codes = [(await cli("operator", "recover", "data", stdin=answer)).code for answer in (b"n\n", b"y\n")]
     assert (codes, len(recovered)) == ([1, 0], 2)
 
@@ -445,7 +445,7 @@ async def test_a_folder_of_backups_is_watched(cli: Cli, monkeypatch: pytest.Monk
             raise KeyboardInterrupt
         write(names.pop(0), "")
 
-    monkeypatch.setattr("volstore.cli_common.watching.time", SimpleNamespace(sleep=meanwhile))
+    monkeypatch.setattr("volstore.terminal.watching.time", SimpleNamespace(sleep=meanwhile))
     shown = await cli("operator", "backup", "list", ".", "-watch", "-sort=name", "-t", "{{range .}}{{.Name}} {{end}}")
     assert (shown.code, shown.stdout) == (130, "\na.snap \na.snap b.snap \n")
 

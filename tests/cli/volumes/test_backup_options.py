@@ -4,7 +4,7 @@ import pytest
 
 from tests.registry.http.conftest import quiet_log
 from volstore.cli.volumes.backup_secrets import read_password, read_secrets
-from volstore.cli_common.output import Failed
+from volstore.terminal.output import Failed
 
 __all__ = ["quiet_log"]
 

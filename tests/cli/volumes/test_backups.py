@@ -323,7 +323,7 @@ async def test_leaving_a_target_is_asked_and_can_be_undone(password, run, cli, c
     way_back = (await cli("volume", "backup", "setup", "--yes", "/slip")).stderr.splitlines()[0]
     await run(way_back.partition("volstore volume ")[2])
     assert "give --yes" in await run("backup setup /other", code=1)
-    monkeypatch.setattr("volstore.cli_common.questions.has_terminal", lambda: True)
+    monkeypatch.setattr("volstore.terminal.questions.has_terminal", lambda: True)
     assert "has 1 backup(s)" in await run("backup setup /other", stdin="n\n", code=1)
     assert (await run("backup list --json"), "/other" in cluster.restic.places) == (before, False)
 

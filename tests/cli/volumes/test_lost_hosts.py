@@ -187,7 +187,7 @@ async def test_after_a_recovery_the_surviving_copy_is_used_and_no_backup(owner, 
 @pytest.mark.parametrize(("names", "why"), [("a x", "is called x"), ("a b", "node b is up"), ("a", "Nothing was")])
 async def test_a_wrong_name_a_living_host_or_a_no_changes_nothing(owner, cli, monkeypatch, names, why):
     monkeypatch.setattr(replacement, "_DOWN_SECONDS", 0)
-    monkeypatch.setattr("volstore.cli_common.questions.has_terminal", lambda: True)
+    monkeypatch.setattr("volstore.terminal.questions.has_terminal", lambda: True)
     owner.loses("a")
     before = owner.machine.state.index
     result = await cli("node", "replace", *names.split(), stdin=b"n\n")

@@ -15,7 +15,7 @@ __all__ = ["quiet_log"]
 def by_hand(monkeypatch):
     def begin():
         for name in ("has_terminal", "is_typed_by_hand"):
-            monkeypatch.setattr(f"volstore.cli_common.questions.{name}", lambda: True)
+            monkeypatch.setattr(f"volstore.terminal.questions.{name}", lambda: True)
         monkeypatch.setattr("volstore.cli.volumes.kept.has_terminal", lambda: True)
 
     return begin

@@ -130,7 +130,7 @@ async def test_snapshots_of_an_unknown_plugin_need_a_word(run, cluster):
 async def test_a_delete_asks_on_a_terminal(run, cluster, monkeypatch, more, answer, code):
     await run("create db --class plain")
     for name in ("has_terminal", "is_typed_by_hand"):
-        monkeypatch.setattr(f"volstore.cli_common.questions.{name}", lambda: True)
+        monkeypatch.setattr(f"volstore.terminal.questions.{name}", lambda: True)
     said = await run(f"delete db {more}", stdin=answer, code=code)
     assert (len(cluster.driver.disks), "destroyed for good" in said) == (code, code == 1)
 

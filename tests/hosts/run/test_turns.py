@@ -6,9 +6,9 @@ import signal
 import pytest
 
 from tests.hosts.run.model import ADDRESS, HOOKS, TWO_VOLUMES
-from volstore.cli_common.output import Failed
 from volstore.protocol.service_events import ENDED, FAILED
 from volstore.protocol.service_states import MAINTENANCE, STOPPED
+from volstore.terminal.output import Failed
 
 
 def test_a_turn_is_taken_down_in_the_opposite_order_of_its_set_up(host):

@@ -3,11 +3,11 @@
 import click
 import pytest
 
-from volstore.cli_common.output import Failed
 from volstore.plugins.lvm.controller import LOCAL_KEY, SHARED_KEY
 from volstore.plugins.lvm.setup import from_options
 from volstore.setup.machine import Machine
 from volstore.setup.services import MARK
+from volstore.terminal.output import Failed
 
 
 def checked(tmp_path, name="vg", *, shared):

@@ -10,13 +10,13 @@ import pytest
 
 from tests.plugins.lvm.model import Volume
 from tests.plugins.replicated.model import ADDRESS, MIB
-from volstore.cli_common.output import Failed
 from volstore.hosts.csi.serving import Refusal
 from volstore.plugins.lvm import setup as lvm_setup
 from volstore.plugins.lvm.group import POOL
 from volstore.plugins.replicated import host, pool_file, setup
 from volstore.protocol.replica_notes import Note
 from volstore.setup.services import is_marked
+from volstore.terminal.output import Failed
 
 
 def assert_refused(fresh, said, *arguments, **options):

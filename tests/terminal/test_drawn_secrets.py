@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from volstore.cli_common.drawn_secrets import with_new_secret
 from volstore.client import ClientError
+from volstore.terminal.drawn_secrets import with_new_secret
 
 
 def answering(*answers):

@@ -12,7 +12,7 @@ import pytest
 
 from tests.releases.trees import HERE
 
-PROBE = "from volstore.cli_common.questions import is_typed_by_hand as typed; print('asks' + ':', typed())"
+PROBE = "from volstore.terminal.questions import is_typed_by_hand as typed; print('asks' + ':', typed())"
 COMMAND = shlex.join([sys.executable, "-c", PROBE])
 
 

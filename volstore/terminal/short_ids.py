@@ -3,8 +3,8 @@
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from volstore.cli_common.output import Failed
 from volstore.client import HttpError, SyncClient
+from volstore.terminal.output import Failed
 
 
 def only_one(what: str, given: str, ids: Iterable[str]) -> str | None:

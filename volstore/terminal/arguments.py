@@ -19,8 +19,10 @@ lazy from difflib import get_close_matches
 import click
 from click.shell_completion import CompletionItem
 
-from volstore.cli_common import contexts
-from volstore.cli_common.names import (
+from volstore.client import ClientError, Connection, SyncClient, from_environment
+from volstore.common.text_files import Unreadable, decode
+from volstore.terminal import contexts
+from volstore.terminal.names import (
     FIRST_SCREENS,
     INSTEAD,
     INSTEAD_OF_FLAGS,
@@ -31,12 +33,10 @@ from volstore.cli_common.names import (
     SYNONYMS,
     FirstScreen,
 )
-from volstore.cli_common.output import FORMS, Failed, complain, echo, read_form, show_warnings
-from volstore.client import ClientError, Connection, SyncClient, from_environment
-from volstore.common.text_files import Unreadable, decode
-lazy from volstore.cli_common import watching
-lazy from volstore.cli_common.output import paged
+from volstore.terminal.output import FORMS, Failed, complain, echo, read_form, show_warnings
 lazy from volstore.common.units import parse_duration, parse_size, size_doubt
+lazy from volstore.terminal import watching
+lazy from volstore.terminal.output import paged
 
 _LONGEST_SENTENCE = 10_000
 HELP_OPTIONS = {"help_option_names": ["-h", "--help"]}

@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 import click
 
-from volstore.cli_common.output import Failed
 from volstore.common.text import printable
+from volstore.terminal.output import Failed
 
 _RUN_AS_ANOTHER_USER = ("sudo", "doas")
 

@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from volstore.cli_common.output import Failed, write_private
 from volstore.client import Connection
 from volstore.client.connection import servers_of
 from volstore.common import other_servers
 from volstore.common.text import is_loopback
 from volstore.common.text_files import read_text
+from volstore.terminal.output import Failed, write_private
 
 FIELDS = tuple(Connection.__dataclass_fields__)
 VERSION = 1

@@ -4,7 +4,7 @@ import io
 
 import pytest
 
-from volstore.cli_common.terminal import progress
+from volstore.terminal.screen import progress
 
 
 class Terminal(io.StringIO):

@@ -5,9 +5,9 @@ from datetime import datetime, timedelta
 
 import pytest
 
-from volstore.cli_common import arguments
-from volstore.cli_common.arguments import read_moment
-from volstore.cli_common.output import Failed
+from volstore.terminal import arguments
+from volstore.terminal.arguments import read_moment
+from volstore.terminal.output import Failed
 
 
 @pytest.mark.parametrize("text", ["7", "22", "1405", "123456", "2026-01-31T14:05:00Z"])

@@ -6,9 +6,9 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from volstore.cli_common.output import Failed
 from volstore.common.host_paths import DEFAULT_SOCKET
 from volstore.protocol import control_socket
+from volstore.terminal.output import Failed
 
 _SETTINGS = Path("/etc/volstore")
 _SILENT_SECONDS = 1.7

@@ -24,7 +24,7 @@ from volstore.common.private_files import replace_private
 from volstore.common.text import bytes_text as bytes_text
 from volstore.common.text import in_quotes, json_text, printable
 from volstore.protocol.refusals import AMBIGUOUS
-lazy from volstore.cli_common.template import Template, TemplateError
+lazy from volstore.terminal.template import Template, TemplateError
 
 NONE = "<none>"
 _BAD = ("false", "failed", "down", "lost", "left", "agent stopped")

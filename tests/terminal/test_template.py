@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from volstore.cli_common.template import Template, TemplateError
+from volstore.terminal.template import Template, TemplateError
 
 VOLUME = {
     "ID": "v",

@@ -9,8 +9,8 @@ from typing import Any
 
 import click
 
-from volstore.cli_common.output import complain
 from volstore.client import SyncClient
+from volstore.terminal.output import complain
 lazy from volstore.bexpr import FilterError, compile_filter
 lazy from volstore.bexpr.schema import DYNAMIC, Record
 

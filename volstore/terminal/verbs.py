@@ -8,10 +8,10 @@ from typing import Any
 
 import click
 
-from volstore.cli_common.arguments import connected, output_options, reading
-from volstore.cli_common.output import Form, complain, echo, failing, table
-from volstore.cli_common.paging import Paging, list_options
 from volstore.client import SyncClient, segment
+from volstore.terminal.arguments import connected, output_options, reading
+from volstore.terminal.output import Form, complain, echo, failing, table
+from volstore.terminal.paging import Paging, list_options
 
 Column = str | Callable[[Any], object]
 """A column is the name of a field of the API's item, or a function that makes the cell from the item."""

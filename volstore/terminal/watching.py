@@ -18,10 +18,10 @@ from typing import Any, NoReturn, Protocol
 
 import click
 
-from volstore.cli_common.output import Captured, complain, echo
 from volstore.client import ClientError, Connection, Headers, HttpError, SyncClient, Unreachable
 from volstore.client.members import pause_after
-lazy from volstore.cli_common.terminal import Screen
+from volstore.terminal.output import Captured, complain, echo
+lazy from volstore.terminal.screen import Screen
 
 Show = Callable[[SyncClient], object]
 """This is a command to watch. It prints its output, and may raise ClickException or ClientError."""

@@ -6,7 +6,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from volstore.cli_common.output import to_yaml
+from volstore.terminal.output import to_yaml
 
 MEANINGFUL = [
     "yes",
