@@ -7,7 +7,7 @@ from tests.registry.http.conftest import quiet_log
 from volstore.cli import backups, main
 from volstore.cli.volumes import kept
 from volstore.client import HttpError, SyncClient
-from volstore.registry.core.backups import at_stake
+from volstore.registry.core.restores import at_stake
 from volstore.terminal import questions
 
 __all__ = ["cluster", "quiet_log", "run"]

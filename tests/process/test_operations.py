@@ -27,9 +27,9 @@ from tests.process.agents import (
 from tests.process.clusters import calm, cluster, joining, loaded, members, more, quiet, registered
 from volstore.registry.backup.archive import unpack
 from volstore.registry.core.attachments.rows import Loss
-from volstore.registry.core.backups.pause import RESTORED
-from volstore.registry.core.backups.rows import Ancestor, CopysPause
 from volstore.registry.core.failover.rows import FailoverPause
+from volstore.registry.core.restores.pause import RESTORED
+from volstore.registry.core.restores.rows import Ancestor, CopysPause
 from volstore.registry.core.store.logtime import ORIGIN, Timer
 from volstore.registry.core.store.snapshot import SnapshotReader
 from volstore.registry.server import offline

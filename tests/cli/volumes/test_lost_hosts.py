@@ -22,7 +22,6 @@ from volstore.registry.api.operator.causes import causes_of
 from volstore.registry.api.operator.health import SERVER
 from volstore.registry.core.attachments.commands import FenceNode
 from volstore.registry.core.attachments.problems import of_mounts
-from volstore.registry.core.backups.commands import NoteRecovery
 from volstore.registry.core.claims.commands import ClaimVolume
 from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.nodes.commands import SetNodeStatus
@@ -30,6 +29,7 @@ from volstore.registry.core.nodes.removal import RemoveLostNode, RemoveNode
 from volstore.registry.core.problem import Problem
 from volstore.registry.core.replicas.commands import AskAboutCopy, RecallPair
 from volstore.registry.core.replicas.reports import ReportPool
+from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.standbys.commands import JoinQueue
 
 

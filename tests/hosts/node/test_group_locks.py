@@ -24,10 +24,10 @@ from volstore.hosts.node.work import RegistryUnavailable
 from volstore.protocol.work import Ticket, Work
 from volstore.registry.api.group_locks import ticket_views
 from volstore.registry.core.attachments.commands import FenceNode
-from volstore.registry.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.group_locks import granting
 from volstore.registry.core.group_locks.commands import DrawTicket, ReturnTicket
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
+from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery
 
 
 class TwoWriters(AssertionError):

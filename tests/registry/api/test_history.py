@@ -12,11 +12,11 @@ from tests.process.agents import until
 from tests.registry.http.conftest import Api
 from tests.registry.http.guarded import DENIED, MANAGEMENT, client, served, with_token
 from volstore.registry.api import history
-from volstore.registry.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece, Restoring
 from volstore.registry.core.history import reading
 from volstore.registry.core.history.commands import BoundHistory
 from volstore.registry.core.history.table import HistoryBounds
 from volstore.registry.core.legacy.commands import RestoreBackupV2
+from volstore.registry.core.restores.commands import BeginRestore, RestoreBackup, RestorePiece, Restoring
 from volstore.registry.http import toolkit
 from volstore.registry.http.limits.scheduler import next_slice
 

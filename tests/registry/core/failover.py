@@ -8,7 +8,6 @@ from tests.registry.core.attachments.helpers import managed, report
 from tests.registry.core.legacy.forms import as_released
 from tests.registry.core.machine import Machine, allocation, set_device, volume
 from volstore.protocol.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
-from volstore.registry.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import ClaimVolume
 from volstore.registry.core.claims.rows import WRITE
@@ -16,6 +15,7 @@ from volstore.registry.core.failover.commands import BeginFence, ReportFence, Se
 from volstore.registry.core.failover.problems import of_failover
 from volstore.registry.core.failover.rows import Switch
 from volstore.registry.core.nodes.commands import SetNodeStatus
+from volstore.registry.core.restores.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.standbys.commands import JoinQueue
 from volstore.registry.core.store.levels import LEVEL
 

@@ -6,8 +6,8 @@ from msgspec.structs import replace
 from tests.problems import of_registry
 from tests.registry.core.attachments.helpers import report
 from tests.registry.core.automatic import WAYS, shared
-from tests.registry.core.backups.helpers import backup_of, restore
 from tests.registry.core.machine import allocation, volume
+from tests.registry.core.restores.helpers import backup_of, restore
 from tests.registry.core.standbys import KEY, MANY, SECOND, claim, join, problems, takes
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim

@@ -24,7 +24,6 @@ from volstore.registry.api.failover.work import fencing_view
 from volstore.registry.api.operator.causes import causes_of
 from volstore.registry.backup.differences import differences
 from volstore.registry.core.attachments.commands import FenceNode, ReportOutcome
-from volstore.registry.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.registry.core.claims.rows import WRITE
@@ -44,6 +43,7 @@ from volstore.registry.core.failover.rules import is_automatic
 from volstore.registry.core.history.changes import undone
 from volstore.registry.core.history.reading import changes_of
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
+from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.standbys.commands import JoinQueue
 from volstore.registry.core.volumes.commands import DeregisterVolume
 from volstore.registry.server.leader.duties import steps

@@ -10,7 +10,6 @@ from tests.registry.core.machine import set_device, volume
 from volstore.protocol.fence_devices import OFF_SECONDS, STATUS_SECONDS
 from volstore.registry.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.registry.core.attachments.rows import UnexpectedMount
-from volstore.registry.core.backups.commands import NoteRecovery
 from volstore.registry.core.claims.commands import ClaimVolume
 from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.failover import brakes, devices, fencing
@@ -29,6 +28,7 @@ from volstore.registry.core.failover.host_commands import AwaitBoot, ReportAgent
 from volstore.registry.core.failover.rows import BROKEN, DUE, SHUT_DOWN, STOPPED, Switch, grouped
 from volstore.registry.core.failover.rules import can_execute, too_many_silent
 from volstore.registry.core.nodes.commands import SetNodeStatus
+from volstore.registry.core.restores.commands import NoteRecovery
 
 DOWN, BACK = SetNodeStatus("a", "down"), SetNodeStatus("a", "ready")
 SECOND = 10**9

@@ -6,7 +6,6 @@ from volstore.registry.core.acl.commands import PutClusterKeys
 from volstore.registry.core.answers import RememberAnswer
 from volstore.registry.core.attachments.commands import ReportAttachments
 from volstore.registry.core.attachments.rows import VolumeState
-from volstore.registry.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.claims.commands import (
     ClaimKey,
     ClaimVolume,
@@ -18,6 +17,7 @@ from volstore.registry.core.cluster_commands import AdoptLevel, AdvanceTime, Not
 from volstore.registry.core.commands import named_in
 from volstore.registry.core.history.commands import BoundHistory
 from volstore.registry.core.notify.commands import SetReceivers
+from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.schedules.commands import RunSchedules
 from volstore.registry.core.volume_backups.commands import RunBackups
 from volstore.registry.core.volumes.commands import RegisterVolumes

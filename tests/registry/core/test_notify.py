@@ -2,11 +2,11 @@
 
 import pytest
 
-from tests.registry.core.backups.helpers import backup_of, restore
 from tests.registry.core.machine import Machine
-from volstore.registry.core.backups import restoring
+from tests.registry.core.restores.helpers import backup_of, restore
 from volstore.registry.core.notify.commands import RecordTold, SetReceivers
 from volstore.registry.core.notify.rows import WEBHOOK, Receivers, Told
+from volstore.registry.core.restores import restoring
 
 
 def set_up():

@@ -4,13 +4,13 @@ import pytest
 
 from tests.registry.core.attachments.helpers import report
 from tests.registry.core.attachments.sharing import restored
-from tests.registry.core.backups.helpers import backup_of, restore
 from tests.registry.core.machine import volume
+from tests.registry.core.restores.helpers import backup_of, restore
 from tests.registry.core.standbys import KEY, MANY, claim, fleet, join, leave, states, takes
 from volstore.registry.core.attachments.commands import FenceNode
-from volstore.registry.core.backups.restored import waits
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.registry.core.claims.rows import READ, WRITE
+from volstore.registry.core.restores.restored import waits
 from volstore.registry.core.standbys.commands import LeaveQueue
 from volstore.registry.core.standbys.one_writer import may_still_write, served_by
 

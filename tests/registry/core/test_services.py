@@ -4,8 +4,8 @@ import pytest
 
 from tests.registry.core.attachments.helpers import report
 from tests.registry.core.attachments.sharing import restored
-from tests.registry.core.backups.helpers import backup_of
 from tests.registry.core.machine import volume
+from tests.registry.core.restores.helpers import backup_of
 from tests.registry.core.standbys import (
     KEY,
     SECOND,

@@ -6,8 +6,8 @@ import pytest
 
 from tests.problems import of_registry, of_volume
 from tests.registry.core.attachments.helpers import report
-from tests.registry.core.backups.helpers import backup_of, restore
 from tests.registry.core.machine import Machine, drain_node, fingerprint, node, put_managed_node, volume
+from tests.registry.core.restores.helpers import backup_of, restore
 from tests.registry.core.standbys import KEY, NODES, claim, fleet, join, states
 from volstore.registry.backup.differences import differences
 from volstore.registry.core.attachments.commands import FenceNode, ReportOutcome

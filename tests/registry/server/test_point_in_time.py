@@ -6,9 +6,9 @@ from hashlib import sha256
 import pytest
 
 from tests.registry.core.machine import SECOND, Machine, machine_with_plugin, volume
-from volstore.registry.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.codec import Stamped, encode
 from volstore.registry.core.commands import Command
+from volstore.registry.core.restores.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.volumes.commands import RegisterVolumes
 from volstore.registry.server.point_in_time import _Reached, _Until
 

@@ -1,10 +1,10 @@
 """What must hold in every run. The rules know what truly happened, and ask the product's own functions nothing."""
 
 from volstore.registry.core.attachments.commands import FenceNode, ReportAttachments
-from volstore.registry.core.backups.commands import RestoreBackup
 from volstore.registry.core.failover.commands import BeginFence, PauseFailover, ReportFence, ReviewFence
 from volstore.registry.core.failover.host_commands import RequestPowerOff
 from volstore.registry.core.nodes.commands import ReportNode, SetNodeStatus
+from volstore.registry.core.restores.commands import RestoreBackup
 
 RECOVERS_IN = 9.0
 """Seconds after the end of its own fault within which a host must be heard, also past two silent members."""

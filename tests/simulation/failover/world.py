@@ -13,7 +13,6 @@ from tests.simulation.failover.hosts import FAILS, HANGS, IDLE, LATE, WORKS, Age
 from tests.simulation.failover.rules import Rules
 from tests.simulation.loop import NodeLoop, Scheduler
 from volstore.registry.core.attachments.commands import FenceNode, ReportAttachments
-from volstore.registry.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.registry.core.claims.rows import WRITE
@@ -23,6 +22,7 @@ from volstore.registry.core.failover.host_commands import RequestPowerOff
 from volstore.registry.core.failover.rows import Switch
 from volstore.registry.core.legacy.commands import PutFenceDevice
 from volstore.registry.core.nodes.commands import SetNodeStatus
+from volstore.registry.core.restores.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.standbys.rows import Standing
 from volstore.registry.core.standbys.standing import ReportStanding
 from volstore.registry.core.store import levels

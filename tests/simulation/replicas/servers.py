@@ -14,7 +14,6 @@ from tests.registry.core.replicas.cluster import DISK, KEY, replicated
 from volstore.protocol.replicas import UNPROVEN, Pair
 from volstore.registry.core import fsm
 from volstore.registry.core.attachments import fences
-from volstore.registry.core.backups.commands import NoteRecovery
 from volstore.registry.core.claims.commands import ClaimVolume
 from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.codec import Stamped
@@ -23,6 +22,7 @@ from volstore.registry.core.replicas import demand, doubt
 from volstore.registry.core.replicas.commands import AskAboutCopy, RecallPair, ReplaceCopy
 from volstore.registry.core.replicas.rows import Lag
 from volstore.registry.core.replicas.tunnel_moves import MoveIntoTunnel
+from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.standbys.commands import JoinQueue
 
 NODES = "ab"

@@ -22,13 +22,6 @@ from volstore.hosts.node.reconcile import reconciler
 from volstore.hosts.node.reconcile.paths import VolumeKey
 from volstore.registry.core.attachments.commands import CancelOperation, FenceNode
 from volstore.registry.core.attachments.operations import LEASE
-from volstore.registry.core.backups.commands import (
-    BeginRestore,
-    ConfirmNodes,
-    NoteRecovery,
-    RestoreBackup,
-    RestorePiece,
-)
 from volstore.registry.core.claims.allocation_commands import DeleteAllocation, PutAllocations
 from volstore.registry.core.claims.commands import ClaimKey, ClaimVolume, ReleaseClaim, SweepClaimsOfGoneAllocations
 from volstore.registry.core.claims.holders import claims
@@ -37,6 +30,13 @@ from volstore.registry.core.cluster_commands import AdvanceTime
 from volstore.registry.core.commands import Command
 from volstore.registry.core.nodes.commands import ReportNode, SetNodeStatus
 from volstore.registry.core.nodes.rows import Node, NodeInfo, calls_attribute, reported
+from volstore.registry.core.restores.commands import (
+    BeginRestore,
+    ConfirmNodes,
+    NoteRecovery,
+    RestoreBackup,
+    RestorePiece,
+)
 from volstore.registry.core.state import State
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.store.logtime import MAX_STEP

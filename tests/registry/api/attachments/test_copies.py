@@ -10,8 +10,8 @@ from tests.registry.core.replicas.cluster import GIB, creation, host
 from tests.registry.http.guarded import MANAGEMENT, served, with_token
 from volstore.protocol.replicas import IN_STEP, CopiesReport, CopyReport, Granted, Recall
 from volstore.protocol.work import Work
-from volstore.registry.core.backups.commands import NoteRecovery
 from volstore.registry.core.joining.storage_class import AddStorageClass
+from volstore.registry.core.restores.commands import NoteRecovery
 
 SECRETS = {name: f"{name * 8}-2222-2222-2222-222222222222" for name in "abc"}
 NAMED = {"PluginID": "p", "ExternalID": "disk_v"}

@@ -11,7 +11,7 @@ from tests.registry.http.conftest import Api
 from tests.registry.http.guarded import MANAGEMENT, client, waiting, with_token
 from volstore.registry.api.claims import endpoints as claims
 from volstore.registry.core.attachments import tables
-from volstore.registry.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
+from volstore.registry.core.restores.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.state import State
 
 __all__ = ["fleet"]

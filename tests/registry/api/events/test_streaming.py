@@ -17,8 +17,8 @@ from volstore.registry.api.events import buffer
 from volstore.registry.api.events import stream as reading
 from volstore.registry.api.events.stream import EventStream
 from volstore.registry.api.events.topics import Topics
-from volstore.registry.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.claims.allocation_commands import DeleteAllocation
+from volstore.registry.core.restores.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.http.auth.caller import ANYBODY
 from volstore.registry.http.limits.scheduler import Scheduler
 

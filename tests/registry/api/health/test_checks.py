@@ -16,10 +16,10 @@ from volstore.registry.api.health.report import health_view
 from volstore.registry.api.operator.health import Report
 from volstore.registry.api.services import service_view
 from volstore.registry.core.attachments.commands import FenceNode
-from volstore.registry.core.backups.commands import NoteRecovery
 from volstore.registry.core.claims.rows import READ, WRITE
 from volstore.registry.core.lifecycle.commands import ReportCall
 from volstore.registry.core.nodes.commands import SetNodeStatus
+from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.standbys.commands import JoinQueue
 from volstore.registry.core.usage.board import Usage
 from volstore.registry.core.volume_backups.commands import BackUpVolume

@@ -22,11 +22,11 @@ from volstore.registry.api.health.server_hosts import FEW_SERVERS
 from volstore.registry.api.nodes.views import why_down
 from volstore.registry.api.operator.health import NO_LEADER, SERVER
 from volstore.registry.core.attachments.commands import FenceNode
-from volstore.registry.core.backups.commands import NoteRecovery
 from volstore.registry.core.failover.commands import SetFailover
 from volstore.registry.core.failover.host_commands import ReportAgent
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.problem import KINDS, Problem
+from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.server.notify import notifier
 from volstore.registry.server.notify.deciding import News
 from volstore.registry.server.notify.messages import message_of

@@ -7,8 +7,8 @@ from tests.registry.core.replicas import troubles
 from tests.registry.http.cluster_admin import ONE_NODE
 from volstore.registry.api.health import checks, dead_hosts
 from volstore.registry.api.health.lost_servers import LOST_SERVERS
-from volstore.registry.core.backups.commands import NoteRecovery
 from volstore.registry.core.joining.commands import JoinServer
+from volstore.registry.core.restores.commands import NoteRecovery
 
 ASKED = ONE_NODE.status()
 

@@ -10,10 +10,10 @@ from volstore.registry.api.health import checks
 from volstore.registry.api.operator.cluster_admin import BackupSchedule
 from volstore.registry.api.operator.health import Report
 from volstore.registry.core.attachments.commands import ReportAttachments
-from volstore.registry.core.backups.commands import NoteRecovery
 from volstore.registry.core.facts.commands import SetFacts
 from volstore.registry.core.failover.commands import PauseFailover
 from volstore.registry.core.notify.commands import SetReceivers
+from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.standbys.commands import JoinQueue
 
 

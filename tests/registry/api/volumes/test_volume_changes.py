@@ -17,9 +17,9 @@ from volstore.registry.api.volumes import lists as volume_changes
 from volstore.registry.api.volumes.endpoints import LIST
 from volstore.registry.core.acl.commands import PutAclPolicy
 from volstore.registry.core.acl.policy import parse_policy
-from volstore.registry.core.backups.commands import NoteRecovery
 from volstore.registry.core.commands import Command
 from volstore.registry.core.nodes.commands import SetNodeStatus
+from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.store import tombstones
 from volstore.registry.core.volumes.queries import VolumeQuery
 from volstore.registry.http.json.parameters import Parameters

@@ -22,14 +22,6 @@ from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.acl.rows import Caller, JobAcl, MethodConfig
 from volstore.registry.core.answers import RememberAnswer
 from volstore.registry.core.attachments.commands import CancelOperation, FenceNode, ReportAttachments, ReportOutcome
-from volstore.registry.core.backups.commands import (
-    AbandonRestore,
-    BeginRestore,
-    ConfirmNodes,
-    NoteRecovery,
-    RestoreBackup,
-    RestorePiece,
-)
 from volstore.registry.core.claims.allocation_commands import DeleteAllocation, PutAllocations, PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import (
     ClaimVolume,
@@ -167,6 +159,14 @@ from volstore.registry.core.replicas import commands as replicas
 from volstore.registry.core.replicas.checks import CompareCopies, ReportChecks
 from volstore.registry.core.replicas.reports import ReportCopies, ReportPool
 from volstore.registry.core.replicas.tunnel_moves import MoveIntoTunnel
+from volstore.registry.core.restores.commands import (
+    AbandonRestore,
+    BeginRestore,
+    ConfirmNodes,
+    NoteRecovery,
+    RestoreBackup,
+    RestorePiece,
+)
 from volstore.registry.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.registry.core.standbys.commands import (
     JoinQueue,

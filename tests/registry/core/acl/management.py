@@ -12,7 +12,6 @@ from volstore.registry.core.acl.commands import (
 )
 from volstore.registry.core.acl.methods import DeleteAuthMethod, DeleteBindingRule, LogIn, PutAuthMethod, PutBindingRule
 from volstore.registry.core.attachments.commands import CancelOperation, FenceNode
-from volstore.registry.core.backups.commands import ConfirmNodes, NoteRecovery, RestoreBackup
 from volstore.registry.core.claims.commands import SweepClaims, SweepClaimsOfGoneAllocations
 from volstore.registry.core.classes.commands import DeleteClass, PutClass, PutGuardedClass, PutPausingClass
 from volstore.registry.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
@@ -47,6 +46,7 @@ from volstore.registry.core.notify.commands import RecordTold, SetReceivers
 from volstore.registry.core.replicas.checks import CompareCopies
 from volstore.registry.core.replicas.commands import ReplaceCopy, UseCopy
 from volstore.registry.core.replicas.tunnel_moves import MoveIntoTunnel
+from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery, RestoreBackup
 from volstore.registry.core.schedules.commands import RunSchedules
 from volstore.registry.core.volume_backups.commands import (
     DeleteOthersBackups,

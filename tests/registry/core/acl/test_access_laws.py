@@ -23,7 +23,6 @@ from volstore.registry.core.acl.commands import (
 from volstore.registry.core.acl.methods import DeleteAuthMethod, LogIn, PutAuthMethod, PutBindingRule
 from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.acl.rows import Caller, JobAcl, KeyHolder, MethodConfig
-from volstore.registry.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.cluster_commands import AdvanceTime
 from volstore.registry.core.codec import Stamped, encode
 from volstore.registry.core.commands import Command
@@ -36,6 +35,7 @@ from volstore.registry.core.legacy.commands import (
 )
 from volstore.registry.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.registry.core.nodes.commands import DeleteNode
+from volstore.registry.core.restores.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.store.outcomes import decode_outcome
 from volstore.registry.core.volumes.commands import DeregisterVolume
 

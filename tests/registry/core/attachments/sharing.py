@@ -16,12 +16,12 @@ from tests.registry.core.machine import (
 )
 from volstore.registry.core.attachments.commands import ReportAttachments
 from volstore.registry.core.attachments.rows import TargetState, VolumeState
-from volstore.registry.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.namespaces.rows import Namespace
 from volstore.registry.core.nodes.rows import NodeInfo
+from volstore.registry.core.restores.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.volumes.commands import RegisterVolumes
 from volstore.registry.core.volumes.rows import Capability, Volume

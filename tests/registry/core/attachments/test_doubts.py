@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.registry.core.attachments.helpers import call, end, fleet, given_up, release, report, row, take, the
-from tests.registry.core.backups.helpers import MOUNT, tell
 from tests.registry.core.machine import volume
+from tests.registry.core.restores.helpers import MOUNT, tell
 from volstore.registry.core.attachments import claiming, fences, unanswered_attach
 from volstore.registry.core.attachments.commands import CancelOperation, FenceNode, ReportOutcome
 from volstore.registry.core.claims.commands import ClaimVolume

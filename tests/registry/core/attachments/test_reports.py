@@ -8,9 +8,9 @@ from volstore.registry.core.attachments import fences
 from volstore.registry.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.registry.core.attachments.reports import says_nothing_new
 from volstore.registry.core.attachments.rows import AttachmentsReport, TargetState, UnexpectedMount, VolumeState
-from volstore.registry.core.backups.commands import NoteRecovery
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.registry.core.claims.rows import READ, WRITE
+from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.volumes.commands import DeregisterVolume
 
 

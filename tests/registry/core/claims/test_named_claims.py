@@ -9,11 +9,10 @@ from tests.problems import of_registry
 from tests.registry.core import standbys
 from tests.registry.core.acl.access import do_as, put_policy, put_token
 from tests.registry.core.attachments.helpers import managed, report
-from tests.registry.core.backups.helpers import backup_of, stage
 from tests.registry.core.machine import SECOND, Machine, allocation, put_volumes, volume
+from tests.registry.core.restores.helpers import backup_of, stage
 from volstore.registry.api.events.summaries import change_words, who_words
 from volstore.registry.core.acl.rows import Caller
-from volstore.registry.core.backups.commands import NoteRecovery, RestoreBackup
 from volstore.registry.core.claims import commands
 from volstore.registry.core.claims.allocation_commands import DeleteAllocation, PutAllocations
 from volstore.registry.core.claims.holders import claims
@@ -24,6 +23,7 @@ from volstore.registry.core.failover.commands import PauseFailover
 from volstore.registry.core.lifecycle.commands import DeleteVolume
 from volstore.registry.core.nodes.commands import DeleteNode
 from volstore.registry.core.nodes.plugin_commands import RegisterPlugin
+from volstore.registry.core.restores.commands import NoteRecovery, RestoreBackup
 from volstore.registry.core.standbys import queue
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.volumes.commands import DeregisterVolume

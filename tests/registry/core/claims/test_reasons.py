@@ -16,8 +16,8 @@ from tests.registry.core.attachments.sharing import (
     restored,
     use,
 )
-from tests.registry.core.backups.helpers import tell
 from tests.registry.core.machine import allocation, drain_node, fingerprint, node, put_managed_node, set_device
+from tests.registry.core.restores.helpers import tell
 from volstore.protocol.refusals import FAILING_OVER, LEAVING, NEVER, NO_VOLUME, NODE_CLOSED, NOT_YET, TAKEN, reason_in
 from volstore.registry.core.attachments.commands import FenceNode
 from volstore.registry.core.attachments.rows import UnexpectedMount

@@ -7,12 +7,12 @@ import pytest
 from tests.registry.core.attachments.sharing import MANAGED, disk, fleet, release, report
 from tests.registry.core.machine import allocation, machine_with_plugin, set_device, volume
 from volstore.registry.core.attachments.commands import FenceNode
-from volstore.registry.core.backups.commands import NoteRecovery
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import ClaimVolume, check_use
 from volstore.registry.core.claims.rows import READ, WRITE
 from volstore.registry.core.failover.commands import SetFailover
 from volstore.registry.core.nodes.commands import SetNodeStatus
+from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.standbys.one_writer import may_still_write
 from volstore.registry.core.volumes.rows import Capability
 

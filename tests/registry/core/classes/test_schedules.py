@@ -6,10 +6,10 @@ from itertools import pairwise
 import pytest
 
 from tests.problems import of_registry, of_volume, title_of
-from tests.registry.core.backups.helpers import backup_of, restore
 from tests.registry.core.classes.helpers import minutes, schedule, taken
 from tests.registry.core.classes.storage import Storage, create
 from tests.registry.core.machine import fingerprint, volume
+from tests.registry.core.restores.helpers import backup_of, restore
 from volstore.registry.api.events.summaries import change_words
 from volstore.registry.core.history.reading import changes_of
 from volstore.registry.core.lifecycle.commands import DeleteSnapshot, DeleteVolume, TakeSnapshots, WantedSnapshot

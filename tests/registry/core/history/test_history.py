@@ -11,7 +11,6 @@ from msgspec.structs import asdict
 
 from tests.registry.core.machine import SECOND, Machine, allocation, machine_with_plugin, volume
 from tests.registry.core.steps import Step, new_fsm, perform, sequences
-from volstore.registry.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.claims.allocation_commands import PutAllocations, PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim, SweepClaims
 from volstore.registry.core.codec import Stamped
@@ -33,6 +32,7 @@ from volstore.registry.core.history.reading import Forgotten, as_of, changes_of,
 from volstore.registry.core.history.recorder import Recorder
 from volstore.registry.core.history.table import HistoryBounds
 from volstore.registry.core.nodes.commands import DeleteNode
+from volstore.registry.core.restores.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.registry.core.volumes.queries import VolumeQuery
 from volstore.registry.core.volumes.rows import Key, Volume

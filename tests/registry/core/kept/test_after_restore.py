@@ -7,7 +7,6 @@ from tests.problems import of_registry
 from tests.registry.core.kept.conftest import HOUR, WITH_BIN, Site
 from tests.registry.core.lifecycle.fleet import wanted
 from volstore.registry.core.attachments.rows import UnexpectedMount
-from volstore.registry.core.backups.commands import RestoreBackup
 from volstore.registry.core.claims.commands import ReleaseClaim
 from volstore.registry.core.claims.rows import READY_TO_FREE
 from volstore.registry.core.classes.commands import PutGuardedClass
@@ -21,6 +20,7 @@ from volstore.registry.core.lifecycle.commands import (
     ExpandVolume,
 )
 from volstore.registry.core.namespaces.commands import PutNamespace
+from volstore.registry.core.restores.commands import RestoreBackup
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
 
 DB = "default", "db"

@@ -8,7 +8,6 @@ from tests.registry.core.kept.conftest import DAILY, HOUR, WITH_BIN
 from tests.registry.core.lifecycle.fleet import wanted
 from volstore.protocol import refusals
 from volstore.registry.core.attachments.rows import UnexpectedMount
-from volstore.registry.core.backups.commands import NoteRecovery
 from volstore.registry.core.classes.commands import PutGuardedClass
 from volstore.registry.core.classes.use import class_of
 from volstore.registry.core.commands import quota_refusal
@@ -23,6 +22,7 @@ from volstore.registry.core.lifecycle.commands import (
     ExpandVolume,
 )
 from volstore.registry.core.namespaces.commands import PutNamespace
+from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.registry.core.volumes.rows import Volume
 

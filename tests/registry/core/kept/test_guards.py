@@ -3,13 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.registry.core.backups.helpers import tell
 from tests.registry.core.kept.conftest import WITH_BIN, Site
 from tests.registry.core.lifecycle.fleet import wanted
 from tests.registry.core.lifecycle.helpers import refusal
+from tests.registry.core.restores.helpers import tell
 from volstore.hosts.node.reconcile.paths import Paths, VolumeKey
 from volstore.registry.core.attachments.rows import UnexpectedMount
-from volstore.registry.core.backups.commands import NoteRecovery
 from volstore.registry.core.claims.commands import ReleaseClaim
 from volstore.registry.core.facts.commands import SetFacts
 from volstore.registry.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, RestoreVolume, RevertVolume
@@ -18,6 +17,7 @@ from volstore.registry.core.kept.reverting import KEPT_WITHOUT_A_BIN
 from volstore.registry.core.kept.safeguards import with_safeguards
 from volstore.registry.core.lifecycle.commands import CreateVolumes, DeleteVolume
 from volstore.registry.core.namespaces.commands import PutNamespace
+from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
 
 DB = "default", "db"

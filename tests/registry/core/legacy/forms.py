@@ -3,12 +3,12 @@
 from msgspec.structs import astuple
 
 from volstore.registry.core.attachments.commands import FenceNode, ReportAttachments, ReportOutcome
-from volstore.registry.core.backups.commands import NoteRecovery, RestoreBackup
 from volstore.registry.core.claims.commands import ClaimVolume
 from volstore.registry.core.commands import level_of
 from volstore.registry.core.failover.device_commands import SetFenceDevice
 from volstore.registry.core.legacy import commands as retired
 from volstore.registry.core.nodes.commands import ReportNode, UpdateDrain
+from volstore.registry.core.restores.commands import NoteRecovery, RestoreBackup
 from volstore.registry.core.volumes.commands import RegisterVolumes
 
 

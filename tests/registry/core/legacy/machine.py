@@ -1,8 +1,8 @@
 """The state machine of the tests, with the commands of level 1."""
 
 from tests.registry.core import machine as current
-from tests.registry.core.backups.helpers import stage
 from tests.registry.core.machine import allocation, node, volume
+from tests.registry.core.restores.helpers import stage
 from volstore.registry.core.claims.rows import READ, READY_TO_FREE, RELEASE
 from volstore.registry.core.legacy.commands import (
     ClaimVolumeV1,

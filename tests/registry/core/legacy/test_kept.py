@@ -5,7 +5,6 @@ import pytest
 from tests.registry.core.kept.conftest import HOUR, Site
 from tests.registry.core.kept.helpers import on_share
 from tests.registry.core.lifecycle.fleet import wanted
-from volstore.registry.core.backups.commands import RestoreBackup
 from volstore.registry.core.classes.commands import DeleteClass, PutClass
 from volstore.registry.core.classes.rows import VolumeClass
 from volstore.registry.core.cluster_commands import AdoptLevel
@@ -21,6 +20,7 @@ from volstore.registry.core.lifecycle.commands import (
 )
 from volstore.registry.core.lifecycle.disks import names
 from volstore.registry.core.namespaces.commands import DeleteNamespace, PutNamespace
+from volstore.registry.core.restores.commands import RestoreBackup
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
 

@@ -22,7 +22,6 @@ from volstore.registry.core.acl.commands import (
 from volstore.registry.core.acl.methods import PutAuthMethod, PutBindingRule
 from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.acl.rows import JobAcl, MethodConfig
-from volstore.registry.core.backups.commands import RestorePiece
 from volstore.registry.core.claims.allocation_commands import PutAllocations
 from volstore.registry.core.claims.commands import ClaimKey, ReleaseClaim, SweepClaimsOfGoneAllocations
 from volstore.registry.core.cluster_commands import AdoptLevel, NoteLeader
@@ -53,6 +52,7 @@ from volstore.registry.core.legacy.commands import (
 from volstore.registry.core.namespaces.commands import PutNamespace
 from volstore.registry.core.nodes.commands import DeleteNode, PutNodePool, SetEligibility
 from volstore.registry.core.nodes.rows import Drain, FullFingerprint, NodeInfo, NodePool, ReportedNode
+from volstore.registry.core.restores.commands import RestorePiece
 from volstore.registry.core.state import State
 from volstore.registry.core.store.levels import LEVEL, KnownMember, lacking, too_old
 from volstore.registry.core.store.snapshot import MAGIC

@@ -25,13 +25,13 @@ from tests.registry.core.replicas.cluster import (
     yields,
 )
 from volstore.protocol.replicas import ALONE, DETACHED, DISK_FAILED, LET_GO, PARTED, TAKE_OVER, WENT_BACK
-from volstore.registry.core.backups.commands import NoteRecovery
 from volstore.registry.core.cluster_commands import AdoptLevel
 from volstore.registry.core.lifecycle.commands import DeleteVolume
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.replicas.checks import CompareCopies
 from volstore.registry.core.replicas.commands import RecallPair, ReplaceCopy
 from volstore.registry.core.replicas.demand import orders_for
+from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.store.levels import LEVEL, THIN_COPIES
 
 

@@ -7,8 +7,6 @@ from msgspec.structs import replace
 from tests.registry.core.legacy.machine import Machine
 from tests.registry.core.machine import allocation, fingerprint, node, volume
 from volstore.registry.core.attachments.rows import TargetState, UnexpectedMount, VolumeState
-from volstore.registry.core.backups.commands import BeginRestore, RestorePiece
-from volstore.registry.core.backups.restored import set_up_waits
 from volstore.registry.core.claims.commands import ReleaseClaim
 from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.legacy.commands import (
@@ -24,6 +22,8 @@ from volstore.registry.core.legacy.commands import (
 from volstore.registry.core.namespaces.rows import Namespace
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.nodes.rows import NodeInfo
+from volstore.registry.core.restores.commands import BeginRestore, RestorePiece
+from volstore.registry.core.restores.restored import set_up_waits
 from volstore.registry.core.volumes.rows import Capability, Volume
 
 MANAGED, PLAIN = ("m1", "m2"), ("n1", "n2")

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.registry.core.attachments.helpers import fleet, managed, take
-from tests.registry.core.backups.helpers import FENCE, LIFT, answer, tell
+from tests.registry.core.restores.helpers import FENCE, LIFT, answer, tell
 from tests.registry.core.store.helpers import begin_restore
 from volstore.registry.core.legacy.commands import RestoreBackupV2
 from volstore.registry.core.nodes.commands import DeleteNode

@@ -3,14 +3,14 @@
 import pytest
 
 from tests.registry.core.attachments.helpers import report
-from tests.registry.core.backups.helpers import backup_of
 from tests.registry.core.legacy.machine import restored
 from tests.registry.core.machine import volume
+from tests.registry.core.restores.helpers import backup_of
 from tests.registry.core.standbys import KEY, MANY, claim, fleet, join, states, takes
 from volstore.registry.core.attachments.commands import FenceNode
-from volstore.registry.core.backups.restored import waits
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.registry.core.claims.rows import WRITE
+from volstore.registry.core.restores.restored import waits
 from volstore.registry.core.standbys.commands import LeaveQueue
 
 

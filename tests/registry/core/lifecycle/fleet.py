@@ -7,7 +7,6 @@ from msgspec.structs import replace
 from tests.registry.core.lifecycle.driver import Driver, Refused
 from tests.registry.core.machine import Machine, allocation, fingerprint, node
 from volstore.registry.api.lifecycle.work import args_of, result_of
-from volstore.registry.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import ClaimVolume
 from volstore.registry.core.claims.rows import WRITE
@@ -15,6 +14,7 @@ from volstore.registry.core.lifecycle.commands import CreateVolumes, ReportCall
 from volstore.registry.core.lifecycle.rows import ASSIGNED
 from volstore.registry.core.nodes.commands import ReportNode
 from volstore.registry.core.nodes.rows import ControllerFlags, NodeFlags, calls_attribute, reported
+from volstore.registry.core.restores.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.volumes.rows import Capability, Topology, Volume
 

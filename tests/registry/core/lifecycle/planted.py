@@ -12,7 +12,6 @@ import pytest
 from msgspec.structs import replace
 
 from tests.registry.core.lifecycle.simulation import World
-from volstore.registry.core.backups import pause
 from volstore.registry.core.belongings import remove_volume
 from volstore.registry.core.conditions import traits
 from volstore.registry.core.kept import after_restore, bin, making_room, safeguards, taken_names
@@ -22,6 +21,7 @@ from volstore.registry.core.lifecycle.disks import lives, names, parameters, siz
 from volstore.registry.core.lifecycle.queue import operations, outcomes, placement
 from volstore.registry.core.lifecycle.queue.kinds import KINDS
 from volstore.registry.core.lifecycle.rows import SNAPSHOT
+from volstore.registry.core.restores import pause
 from volstore.registry.core.schedules import running
 from volstore.registry.core.volumes import commands as volumes
 

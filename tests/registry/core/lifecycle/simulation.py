@@ -21,7 +21,6 @@ from tests.registry.core.machine import SECOND, Machine
 from volstore.registry.api.lifecycle.work import _lease as lease_of
 from volstore.registry.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.registry.core.attachments.rows import UnexpectedMount
-from volstore.registry.core.backups import at_stake
 from volstore.registry.core.claims.commands import ReleaseClaim
 from volstore.registry.core.failover.commands import PauseFailover
 from volstore.registry.core.lifecycle.commands import RenewLease, ReportCall
@@ -29,6 +28,7 @@ from volstore.registry.core.lifecycle.guards import KNOWS_ROOTS
 from volstore.registry.core.lifecycle.rows import CLEAN_UP
 from volstore.registry.core.namespaces.commands import PutNamespace
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
+from volstore.registry.core.restores import at_stake
 from volstore.registry.core.schedules.commands import RunSchedules
 
 LATEST = 590

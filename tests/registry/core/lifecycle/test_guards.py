@@ -2,13 +2,12 @@
 
 import pytest
 
-from tests.registry.core.backups.helpers import tell
 from tests.registry.core.lifecycle.fleet import Fleet, wanted
 from tests.registry.core.lifecycle.helpers import DELETE, SNAPSHOT, refusal
+from tests.registry.core.restores.helpers import tell
 from volstore.hosts.node.reconcile.paths import Paths, VolumeKey
 from volstore.registry.core.attachments.commands import ReportAttachments
 from volstore.registry.core.attachments.rows import UnexpectedMount, VolumeState
-from volstore.registry.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.claims.commands import ReleaseClaim
 from volstore.registry.core.classes.commands import PutGuardedClass
 from volstore.registry.core.classes.rows import GuardedClass
@@ -23,6 +22,7 @@ from volstore.registry.core.lifecycle.commands import (
 )
 from volstore.registry.core.lifecycle.rows import CallResult
 from volstore.registry.core.nodes.commands import SetNodeStatus
+from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.registry.core.volumes.rows import Volume
 

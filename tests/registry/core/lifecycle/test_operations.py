@@ -10,7 +10,6 @@ from tests.registry.core.machine import fsm_at
 from volstore.registry.api.lifecycle.work import assigned
 from volstore.registry.core.attachments.commands import ReportAttachments
 from volstore.registry.core.attachments.rows import UnexpectedMount
-from volstore.registry.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.classes.commands import PutClass
 from volstore.registry.core.classes.rows import VolumeClass
 from volstore.registry.core.lifecycle.actions import expanding
@@ -31,6 +30,7 @@ from volstore.registry.core.lifecycle.queue import operations, outcomes
 from volstore.registry.core.lifecycle.rows import Root
 from volstore.registry.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.registry.core.nodes.commands import SetNodeStatus
+from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.registry.core.volumes.rows import Topology, TopologyRequest, Volume

@@ -4,7 +4,6 @@ import pytest
 
 from tests.registry.core.lifecycle.fleet import SECRETS, Fleet, wanted
 from tests.registry.core.lifecycle.helpers import DELETE, SNAPSHOT, refusal
-from volstore.registry.core.backups.commands import NoteRecovery
 from volstore.registry.core.lifecycle import guards
 from volstore.registry.core.lifecycle.commands import (
     CancelVolumeOperation,
@@ -18,6 +17,7 @@ from volstore.registry.core.lifecycle.commands import (
 )
 from volstore.registry.core.lifecycle.rows import CallResult
 from volstore.registry.core.namespaces.commands import PutNamespace
+from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.registry.core.volumes.rows import Topology, TopologyRequest
 

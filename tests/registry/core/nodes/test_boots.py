@@ -8,12 +8,12 @@ from tests.registry.core.attachments.helpers import fleet, managed, take
 from tests.registry.core.machine import SECOND
 from volstore.protocol.boots import ADMITTED, REFUSED, WAITS
 from volstore.registry.core.attachments.commands import FenceNode, ReportAttachments
-from volstore.registry.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.failover.host_commands import ReportAgent
 from volstore.registry.core.nodes import boots
 from volstore.registry.core.nodes.boots import MOST_OTHERS, IntroduceBoot, NoteRefusedBoot
 from volstore.registry.core.nodes.clones import UNNAMED, of_clones, why_refused
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
+from volstore.registry.core.restores.commands import BeginRestore, RestoreBackup, RestorePiece
 
 HERE, THERE = "10.0.0.11", "10.0.0.13"
 DOWN = SetNodeStatus("n1", "down")

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.registry.core.backups.helpers import backup_of, restore
 from tests.registry.core.machine import SECOND, Machine, controller, fingerprint, node, put_managed_node, volume
+from tests.registry.core.restores.helpers import backup_of, restore
 from volstore.registry.api.health.checks import Seen, of_cluster
 from volstore.registry.core.classes.commands import PutClass
 from volstore.registry.core.classes.rows import VolumeClass

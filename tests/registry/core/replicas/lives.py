@@ -23,7 +23,6 @@ from volstore.protocol import replicas
 from volstore.protocol.replicas import CURRENT
 from volstore.registry.api.attachments.copies import replicas_on, retired_on
 from volstore.registry.core.attachments.commands import FenceNode
-from volstore.registry.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.registry.core.claims.rows import WRITE
@@ -39,6 +38,7 @@ from volstore.registry.core.replicas.commands import AskAboutCopy, RecallPair, R
 from volstore.registry.core.replicas.demand import orders_for
 from volstore.registry.core.replicas.reports import ReportCopies
 from volstore.registry.core.replicas.rows import SeenCopy
+from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.standbys.commands import JoinQueue, LeaveQueue
 from volstore.registry.core.volumes.commands import DeregisterVolume
 

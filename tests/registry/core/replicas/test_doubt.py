@@ -9,11 +9,11 @@ from tests.registry.core.machine import Machine
 from tests.registry.core.replicas.cluster import DISK, ask, held, hosts, pair, refusal, request, retired, shown
 from volstore.protocol.replicas import ALONE, PARTED, TAKE_OVER
 from volstore.registry.core.attachments.commands import FenceNode
-from volstore.registry.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.failover.commands import PauseFailover
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.replicas.commands import OUTDATED, RecallPair, ReplaceCopy, UseCopy
 from volstore.registry.core.replicas.demand import is_fenced, orders_for
+from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery
 
 
 def taken_over():

@@ -21,12 +21,12 @@ from tests.registry.core.replicas.cluster import (
 )
 from volstore.protocol.replicas import ALONE, DETACHED, DISK_FAILED, LET_GO, PARTED, TAKE_OVER
 from volstore.registry.core.attachments.commands import FenceNode
-from volstore.registry.core.backups.commands import NoteRecovery
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.registry.core.replicas.commands import ReplaceCopy
 from volstore.registry.core.replicas.demand import orders_for
+from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.wording import for_people
 
 

@@ -12,8 +12,6 @@ from volstore.plugins.replicated.names import names_of
 from volstore.registry.api.health.metrics import families
 from volstore.registry.api.operator.causes import causes_of
 from volstore.registry.core.attachments.commands import FenceNode
-from volstore.registry.core.backups.commands import ConfirmNodes
-from volstore.registry.core.backups.restored import unchecked
 from volstore.registry.core.claims.commands import ClaimVolume
 from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.failover.commands import SetFailover
@@ -25,6 +23,8 @@ from volstore.registry.core.replicas.commands import ReplaceCopy, UseCopy
 from volstore.registry.core.replicas.condition import conditions
 from volstore.registry.core.replicas.reports import ReportCopies
 from volstore.registry.core.replicas.rows import SeenCopy
+from volstore.registry.core.restores.commands import ConfirmNodes
+from volstore.registry.core.restores.restored import unchecked
 from volstore.registry.core.standbys.commands import JoinQueue
 
 ONE, NONE = [problems.ONE_COPY], [problems.NO_COPY]

@@ -35,7 +35,6 @@ from volstore.protocol.replicas import (
     TAKE_OVER,
 )
 from volstore.registry.core.attachments.commands import FenceNode
-from volstore.registry.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.failover.commands import PauseFailover
@@ -45,6 +44,7 @@ from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.registry.core.replicas import access, doubt, epochs, problems, replacing
 from volstore.registry.core.replicas.commands import RecallPair, ReplaceCopy, UseCopy
 from volstore.registry.core.replicas.reports import ReportPool
+from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery
 
 
 def pools(volume):

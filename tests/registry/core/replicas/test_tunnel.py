@@ -25,13 +25,13 @@ from volstore.protocol import tunnel
 from volstore.protocol.replicas import ALONE, IN_STEP, PARTED, RESYNC
 from volstore.protocol.service_events import UNWRITABLE_ATTRIBUTE
 from volstore.protocol.tunnel import BLOCKED, FAULT, copy_address
-from volstore.registry.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.cluster_commands import AdoptLevel
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.registry.core.replicas import problems, tunnel_problems
 from volstore.registry.core.replicas.commands import AskAboutCopy, RecallPair, ReplaceCopy, UseCopy
 from volstore.registry.core.replicas.tunnel import peers_of
 from volstore.registry.core.replicas.tunnel_moves import APART_SECONDS, BREAK_SECONDS, MoveIntoTunnel, next_move
+from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.store.levels import LEVEL
 
 INSIDE = {copy_address("a"), copy_address("b")}

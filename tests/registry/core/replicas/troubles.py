@@ -3,9 +3,9 @@
 from tests.registry.core.replicas.cluster import DISK, ask, create, held, hosts, pair, replicated, sees
 from volstore.protocol import replicas
 from volstore.protocol.replicas import ALONE, DETACHED, LET_GO, PARTED, RESYNC, TAKE_OVER
-from volstore.registry.core.backups.commands import NoteRecovery
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.replicas.commands import AskAboutCopy, RecallPair
+from volstore.registry.core.restores.commands import NoteRecovery
 
 
 def connected(machine):

@@ -3,7 +3,7 @@
 from hashlib import sha256
 
 from tests.registry.core.machine import Machine
-from volstore.registry.core.backups.commands import BeginRestore, RestorePiece
+from volstore.registry.core.restores.commands import BeginRestore, RestorePiece
 
 
 def begin_restore(machine: Machine) -> None:

@@ -8,9 +8,9 @@ from hypothesis import strategies as st
 
 from tests.registry.core.machine import SECOND, Machine, grant_token, node, put_node, put_volumes, volume
 from volstore.registry.api.acl.views import token_view
-from volstore.registry.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.cluster_commands import AdvanceTime
 from volstore.registry.core.nodes.commands import SetNodeStatus, SweepNode
+from volstore.registry.core.restores.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.store import outcomes as idempotency
 from volstore.registry.core.store.logtime import MAX_STEP, TICK_EVERY
 from volstore.registry.core.store.outcomes import Idempotency, Remembered

@@ -9,9 +9,9 @@ from tests.registry.core.lifecycle.fleet import Fleet
 from tests.registry.core.volume_backups.restic import Restic
 from volstore.protocol import backup_jobs as jobs
 from volstore.registry.api.lifecycle.work import assigned, result_of
-from volstore.registry.core.backups.commands import ConfirmNodes
 from volstore.registry.core.failover.commands import PauseFailover
 from volstore.registry.core.lifecycle.commands import ReportCall
+from volstore.registry.core.restores.commands import ConfirmNodes
 from volstore.registry.core.volume_backups import catalogue, schedules
 from volstore.registry.core.volume_backups.commands import BackUpVolume, RunBackups, SetUpBackups
 

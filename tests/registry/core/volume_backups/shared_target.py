@@ -19,7 +19,7 @@ from tests.registry.core.machine import SECOND
 from tests.registry.core.volume_backups.saving_fleet import ADDRESS
 from tests.registry.core.volume_backups.simulation import IDS, World
 from volstore.protocol.backup_jobs import PASSWORD
-from volstore.registry.core.backups import pause
+from volstore.registry.core.restores import pause
 from volstore.registry.core.volume_backups import catalogue, commands, ownership
 from volstore.registry.core.volume_backups.rows import is_repaired
 

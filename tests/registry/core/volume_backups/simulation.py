@@ -21,13 +21,13 @@ from tests.registry.core.volume_backups.saving_fleet import SavingFleet
 from volstore.protocol.backup_jobs import PRUNE, RESTORE
 from volstore.registry.api.lifecycle.work import _lease as lease_of
 from volstore.registry.core.attachments.commands import ReportAttachments
-from volstore.registry.core.backups import pause
 from volstore.registry.core.classes.commands import PutGuardedClass
 from volstore.registry.core.classes.rows import GuardedClass
 from volstore.registry.core.failover.commands import PauseFailover
 from volstore.registry.core.kept.commands import RestoreVolume, RevertToKept
 from volstore.registry.core.lifecycle.commands import CancelVolumeOperation, CreateVolumes, DeleteVolume, ReportCall
 from volstore.registry.core.nodes.commands import SetNodeStatus
+from volstore.registry.core.restores import pause
 from volstore.registry.core.volume_backups import catalogue, commands, schedules
 from volstore.registry.core.volumes.commands import DeregisterVolume
 from volstore.registry.core.volumes.rows import Volume

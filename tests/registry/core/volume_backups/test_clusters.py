@@ -9,10 +9,10 @@ from tests.registry.core.machine import fsm_at
 from tests.registry.core.volume_backups.saving_fleet import ADDRESS
 from tests.registry.core.volume_backups.two_clusters import KEY, MINUTE, V, beside, clean_up, saved_once
 from volstore.protocol.backup_jobs import OWNERS_ATTRIBUTE, PASSWORD, RESTIC_ATTRIBUTE
-from volstore.registry.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.cluster_commands import AdoptLevel
 from volstore.registry.core.lifecycle.commands import DeleteVolume
 from volstore.registry.core.namespaces.commands import DeleteNamespace, PutNamespace
+from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.volume_backups import catalogue, commands, ownership
 from volstore.registry.core.volume_backups.commands import BackUpVolume, DeleteBackups, RemoveBackupTarget

@@ -7,13 +7,13 @@ from tests.registry.core.lifecycle.fleet import wanted
 from tests.registry.core.machine import allocation
 from tests.registry.core.volume_backups.saving_fleet import ADDRESS
 from volstore.protocol.backup_jobs import REPORT
-from volstore.registry.core.backups.commands import NoteRecovery
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import ClaimVolume
 from volstore.registry.core.claims.rows import READ
 from volstore.registry.core.lifecycle.commands import CreateVolumes, DeleteVolume
 from volstore.registry.core.lifecycle.rows import DONE, FAILED
 from volstore.registry.core.nodes.commands import SetNodeStatus
+from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.safety import has_recent_backup
 from volstore.registry.core.volume_backups import catalogue
 from volstore.registry.core.volume_backups.commands import (

@@ -9,7 +9,6 @@ from volstore.protocol.backup_jobs import RESTORE, SAVE
 from volstore.registry.api.lifecycle.operations import named_view
 from volstore.registry.core.attachments.commands import ReportAttachments
 from volstore.registry.core.attachments.rows import VolumeState
-from volstore.registry.core.backups import pause
 from volstore.registry.core.classes.commands import PutGuardedClass
 from volstore.registry.core.classes.rows import GuardedClass, Schedule
 from volstore.registry.core.facts.commands import SetFacts
@@ -19,6 +18,7 @@ from volstore.registry.core.lifecycle.actions import expanding
 from volstore.registry.core.lifecycle.commands import CancelVolumeOperation, CreateVolumes, DeleteVolume
 from volstore.registry.core.lifecycle.queue import operations
 from volstore.registry.core.lifecycle.queue.jobs import ReportProgress
+from volstore.registry.core.restores import pause
 from volstore.registry.core.volume_backups import restoring
 from volstore.registry.core.volume_backups.commands import (
     CreateFromBackup,

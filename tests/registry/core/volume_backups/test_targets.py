@@ -11,13 +11,13 @@ from tests.registry.core.volume_backups.restic import Place
 from tests.registry.core.volume_backups.saving_fleet import ADDRESS, SavingFleet
 from volstore.protocol.backup_jobs import PASSWORD, RESTIC_ATTRIBUTE
 from volstore.registry.api.lifecycle.work import assigned
-from volstore.registry.core.backups import at_stake
-from volstore.registry.core.backups.commands import NoteRecovery
 from volstore.registry.core.classes.commands import PutClass
 from volstore.registry.core.classes.rows import VolumeClass
 from volstore.registry.core.facts.commands import SetFacts
 from volstore.registry.core.failover.commands import PauseFailover
 from volstore.registry.core.namespaces.commands import DeleteNamespace, PutNamespace
+from volstore.registry.core.restores import at_stake
+from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.volume_backups.commands import (
     BackUpVolume,

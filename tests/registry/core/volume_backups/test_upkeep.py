@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.registry.core.volume_backups.saving_fleet import ADDRESS, SavingFleet
-from volstore.registry.core.backups.commands import NoteRecovery
 from volstore.registry.core.lifecycle.commands import CancelVolumeOperation
+from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.volume_backups import catalogue, expiry, upkeep
 from volstore.registry.core.volume_backups.commands import (
     BackUpVolume,

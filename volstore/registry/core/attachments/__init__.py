@@ -20,7 +20,7 @@ conflicting claims of other nodes out (claiming.py, sharing.py). It has these st
     leaving              attaching   a claim comes, and the attach hasn't succeeded yet     claiming.take
     leaving              detaching   the node reports that it has no mount of the disk      reports.take_report
     any                  detaching   the node is fenced                                     fences.fence
-    (none)               detaching   a fenced node has a disk that the registry lacks       backups/unlisted.py
+    (none)               detaching   a fenced node has a disk that the registry lacks       restores/unlisted.py
     detaching            attaching   a claim comes while the detach awaits confirmation     claiming.take
     detaching            (none)      the detach succeeds, is cancelled, or isn't needed     operations.py
 
@@ -30,6 +30,6 @@ node, and queued again until it succeeds. If a driver may still execute an earli
 the first (unanswered_attach.py).
 
 No time-out frees a disk. Only its node's report or a fence does (fences.py, failover/). After a restore, work also
-waits until the nodes have reported (backups/restored.py). The commands are in commands.py, and problems.py tells users
+waits until the nodes have reported (restores/restored.py). The commands are in commands.py, and problems.py tells users
 what is stuck.
 """

@@ -6,12 +6,12 @@ from hashlib import sha256
 
 import pytest
 
-from tests.registry.core.backups.helpers import backup_of, restore, stage
 from tests.registry.core.machine import SECOND, Machine, volume
-from volstore.registry.core.backups import upload
-from volstore.registry.core.backups.commands import AbandonRestore, BeginRestore, RestoreBackup, RestorePiece
+from tests.registry.core.restores.helpers import backup_of, restore, stage
 from volstore.registry.core.events import Restored
 from volstore.registry.core.fsm import Fsm
+from volstore.registry.core.restores import upload
+from volstore.registry.core.restores.commands import AbandonRestore, BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.store.outcomes import Outcome
 from volstore.registry.core.store.snapshot import SnapshotReader
 

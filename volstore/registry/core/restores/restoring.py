@@ -17,8 +17,6 @@ from volstore.registry.core.acl.rights import DENY, Acl, glob_matches
 from volstore.registry.core.acl.rows import BindingRule
 from volstore.registry.core.acl.tables import ANONYMOUS, Access
 from volstore.registry.core.attachments import fences
-from volstore.registry.core.backups import declared, inheriting, pause, recovery
-from volstore.registry.core.backups.access import RestoredAccess
 from volstore.registry.core.claims import numbers
 from volstore.registry.core.events import Restored
 from volstore.registry.core.failover.hosts import keep_at_restore
@@ -29,6 +27,8 @@ from volstore.registry.core.kept.rows import DROPPED
 from volstore.registry.core.lifecycle.disks import lives
 from volstore.registry.core.lifecycle.queue import operations, outcomes, restoring
 from volstore.registry.core.lifecycle.rows import DELETE, DELETE_SNAPSHOT, NEVER, QUEUED
+from volstore.registry.core.restores import declared, inheriting, pause, recovery
+from volstore.registry.core.restores.access import RestoredAccess
 from volstore.registry.core.state import State
 from volstore.registry.core.store import levels, tombstones
 from volstore.registry.core.volume_backups import ownership

@@ -5,15 +5,13 @@ from hashlib import sha256
 import pytest
 
 from tests.registry.core.acl.access import do_as, put_policy, put_token
-from tests.registry.core.backups.helpers import backup_of, restore, stage
 from tests.registry.core.machine import Machine, allocation, claim_volume, grant_token, volume
+from tests.registry.core.restores.helpers import backup_of, restore, stage
 from volstore.registry.backup.preview import tried, unlike_the_backup
 from volstore.registry.core.acl.commands import DeleteAclPolicy, DeleteAclToken, PutAclPolicy, PutAclRole
 from volstore.registry.core.acl.methods import PutAuthMethod, PutBindingRule
 from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.acl.rows import Caller, MethodConfig
-from volstore.registry.core.backups import pause
-from volstore.registry.core.backups.commands import NoteRecovery, RestoreBackup
 from volstore.registry.core.claims.allocation_commands import PutAllocations
 from volstore.registry.core.claims.named import ClaimByName
 from volstore.registry.core.claims.rows import WRITE
@@ -24,6 +22,8 @@ from volstore.registry.core.kept.commands import RestoreVolume
 from volstore.registry.core.lifecycle.disks.lives import in_remade_namespace
 from volstore.registry.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.registry.core.nodes.commands import DeleteNode
+from volstore.registry.core.restores import pause
+from volstore.registry.core.restores.commands import NoteRecovery, RestoreBackup
 from volstore.registry.core.store import tombstones
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
 

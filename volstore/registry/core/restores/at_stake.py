@@ -5,11 +5,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from volstore.registry.core.backups import pause
 from volstore.registry.core.kept import bin, keeping
 from volstore.registry.core.kept.keeping import has_node_agent
 from volstore.registry.core.lifecycle.queue import operations
 from volstore.registry.core.lifecycle.rows import CLEAN_UP, DELETE, VolumeOperation
+from volstore.registry.core.restores import pause
 from volstore.registry.core.schedules import running
 from volstore.registry.core.schedules.giving import schedule_words
 from volstore.registry.core.schedules.rows import OFF

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 
 from volstore.registry.core.attachments import fences
 from volstore.registry.core.attachments.rows import Loss
-from volstore.registry.core.backups import pause
-from volstore.registry.core.backups.rows import Ancestor
 from volstore.registry.core.failover.rows import FailoverPause
 from volstore.registry.core.lifecycle.queue import restoring
+from volstore.registry.core.restores import pause
+from volstore.registry.core.restores.rows import Ancestor
 from volstore.registry.core.rules import Refusal
 from volstore.registry.core.state import State
 from volstore.registry.core.store import levels

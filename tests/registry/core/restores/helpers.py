@@ -5,7 +5,7 @@ from hashlib import sha256
 from tests.registry.core.machine import Machine
 from volstore.registry.core.attachments.commands import FenceNode, ReportAttachments, ReportOutcome
 from volstore.registry.core.attachments.rows import UnexpectedMount
-from volstore.registry.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
+from volstore.registry.core.restores.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.store.outcomes import Outcome
 
 MOUNT = UnexpectedMount("/x", "p", "ext-v", "a1")

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from volstore.registry.core.acl.rows import MANAGEMENT_TYPE, AclPolicy, AclToken, GrantedToken
 from volstore.registry.core.acl.tables import NODE_POLICY, Access
-from volstore.registry.core.backups.tables import make_equal
 from volstore.registry.core.joining.commands import NODE_TYPES, SERVER_TYPE
+from volstore.registry.core.restores.tables import make_equal
 from volstore.registry.core.state import State
 
 

@@ -11,8 +11,8 @@ the claims of a scheduler or of a program, so their claims are refused during th
 """
 
 from volstore.protocol.backup_jobs import PRUNE
-from volstore.registry.core.backups.rows import CopysPause, RestorePause
 from volstore.registry.core.lifecycle.rows import CLEAN_UP, DELETE, DELETE_SNAPSHOT, VolumeOperation
+from volstore.registry.core.restores.rows import CopysPause, RestorePause
 from volstore.registry.core.state import State
 from volstore.registry.core.store import levels
 

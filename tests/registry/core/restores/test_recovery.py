@@ -8,27 +8,27 @@ import pytest
 
 from tests.problems import of_registry
 from tests.registry.core.attachments.helpers import end, fleet, release, report, row, take
-from tests.registry.core.backups.helpers import FENCE, MOUNT, tell
 from tests.registry.core.legacy.forms import as_released
 from tests.registry.core.machine import SECOND, Machine, fingerprint, node, put_managed_node, volume
+from tests.registry.core.restores.helpers import FENCE, MOUNT, tell
 from tests.registry.core.store.helpers import begin_restore
 from tests.simulation.machine import RegistryFlavour
 from volstore.registry.core.attachments import problems
 from volstore.registry.core.attachments.commands import FenceNode, ReportAttachments
-from volstore.registry.core.backups import restored
-from volstore.registry.core.backups.commands import (
-    BeginRestore,
-    ConfirmNodes,
-    NoteRecovery,
-    RestoreBackup,
-    RestorePiece,
-)
 from volstore.registry.core.cluster_commands import AdvanceTime
 from volstore.registry.core.codec import decode
 from volstore.registry.core.commands import Command
 from volstore.registry.core.failover.commands import PauseFailover
 from volstore.registry.core.namespaces.commands import PutNamespace
 from volstore.registry.core.nodes.commands import ReportNode
+from volstore.registry.core.restores import restored
+from volstore.registry.core.restores.commands import (
+    BeginRestore,
+    ConfirmNodes,
+    NoteRecovery,
+    RestoreBackup,
+    RestorePiece,
+)
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
 

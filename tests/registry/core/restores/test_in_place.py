@@ -10,14 +10,6 @@ from tests.registry.core.lifecycle.fleet import wanted
 from tests.registry.core.machine import Machine, fingerprint, node
 from volstore.registry.backup.differences import differences
 from volstore.registry.backup.preview import tried, unlike_the_backup
-from volstore.registry.core.backups.commands import (
-    BeginRestore,
-    ConfirmNodes,
-    NoteRecovery,
-    RestoreBackup,
-    RestorePiece,
-)
-from volstore.registry.core.backups.declared import STEPS
 from volstore.registry.core.belongings import DECLARED, TABLES
 from volstore.registry.core.classes.commands import DeleteClass, PutGuardedClass
 from volstore.registry.core.facts.commands import SetFacts
@@ -28,6 +20,14 @@ from volstore.registry.core.namespaces.commands import DeleteNamespace, PutNames
 from volstore.registry.core.nodes.commands import ReportNode
 from volstore.registry.core.nodes.removal import RemoveNode
 from volstore.registry.core.nodes.rows import reported
+from volstore.registry.core.restores.commands import (
+    BeginRestore,
+    ConfirmNodes,
+    NoteRecovery,
+    RestoreBackup,
+    RestorePiece,
+)
+from volstore.registry.core.restores.declared import STEPS
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.registry.core.volumes.rows import MountOptions
@@ -58,7 +58,7 @@ def trial(site, backup, command=RestoreBackup):
 
 def test_every_declared_table_has_a_step():
     declared = sorted(entry.table for entry in TABLES if entry.content is DECLARED)
-    assert sorted(table for tables in STEPS for table in tables) == declared, "add a step in backups/declared.py"
+    assert sorted(table for tables in STEPS for table in tables) == declared, "add a step in restores/declared.py"
 
 
 @EITHER

@@ -3,10 +3,10 @@
 import contextlib
 
 from volstore.registry.core.acl.callers import Rights
-from volstore.registry.core.backups import recovery, restoring
-from volstore.registry.core.backups.upload import Rebuilding
 from volstore.registry.core.commands import Command, Declaration, management_only
 from volstore.registry.core.history.changes import REQUEST, RESTORED
+from volstore.registry.core.restores import recovery, restoring
+from volstore.registry.core.restores.upload import Rebuilding
 from volstore.registry.core.rules import Refusal
 from volstore.registry.core.state import State
 from volstore.registry.core.store import snapshot

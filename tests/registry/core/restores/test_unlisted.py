@@ -4,15 +4,15 @@ import pytest
 
 from tests.registry.core.attachments.helpers import fleet, release, row, take, the
 from tests.registry.core.attachments.sharing import restored
-from tests.registry.core.backups.helpers import FENCE, LIFT, MOUNT, answer, tell
 from tests.registry.core.machine import Machine, fingerprint, node, put_managed_node
+from tests.registry.core.restores.helpers import FENCE, LIFT, MOUNT, answer, tell
 from tests.registry.server.leader.sweep import abandoned
 from volstore.hosts.node.reconcile.paths import Paths, VolumeKey
 from volstore.registry.core.attachments.rows import UnexpectedMount
-from volstore.registry.core.backups.restored import waits
-from volstore.registry.core.backups.unlisted import may_have_more
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.registry.core.nodes.rows import NodeInfo
+from volstore.registry.core.restores.restored import waits
+from volstore.registry.core.restores.unlisted import may_have_more
 
 
 def after_a_restore(*, attaches: bool = False) -> Machine:

@@ -9,8 +9,6 @@ from msgspec.structs import replace
 
 from volstore.registry.core.attachments import fences, operations
 from volstore.registry.core.attachments.rows import WatchedAttachment
-from volstore.registry.core.backups import unlisted
-from volstore.registry.core.backups.declared import Backup
 from volstore.registry.core.claims.changes import release_node
 from volstore.registry.core.claims.rows import Claim
 from volstore.registry.core.history.recorder import Recorder
@@ -24,6 +22,8 @@ from volstore.registry.core.nodes.commands import carry_over, report_node
 from volstore.registry.core.nodes.plugins import put_plugin
 from volstore.registry.core.nodes.rows import Plugin, reported
 from volstore.registry.core.replicas import doubt as replicas
+from volstore.registry.core.restores import unlisted
+from volstore.registry.core.restores.declared import Backup
 from volstore.registry.core.state import State
 from volstore.registry.core.store import levels
 from volstore.registry.core.store.frozen import NOTHING

@@ -9,9 +9,9 @@ from tests.registry.core.machine import Machine
 from volstore.registry.core.acl.commands import DeleteAclToken
 from volstore.registry.core.acl.rights import Rules
 from volstore.registry.core.acl.rows import MANAGEMENT_TYPE, Bootstrapped, GrantedToken
-from volstore.registry.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.joining.commands import JoinNode, JoinServer, ParsedPolicy, PutJoinToken
 from volstore.registry.core.nodes.removal import RemoveNode
+from volstore.registry.core.restores.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.state import State
 
 NO_RULES = ParsedPolicy("", Rules())

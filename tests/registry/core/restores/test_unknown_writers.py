@@ -3,15 +3,15 @@
 import pytest
 
 from tests.registry.core.attachments.helpers import call, end, fleet, managed, report, take, the
-from tests.registry.core.backups.helpers import MOUNT, backup_of, tell
 from tests.registry.core.failover import restore
 from tests.registry.core.machine import Machine
+from tests.registry.core.restores.helpers import MOUNT, backup_of, tell
 from volstore.registry.core.attachments.commands import FenceNode
-from volstore.registry.core.backups import inheriting, recovery, restored, unlisted
-from volstore.registry.core.backups.commands import ConfirmNodes, NoteRecovery
-from volstore.registry.core.backups.restored import Lineage
-from volstore.registry.core.backups.rows import Ancestor
 from volstore.registry.core.lifecycle.rows import FullDisk
+from volstore.registry.core.restores import inheriting, recovery, restored, unlisted
+from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery
+from volstore.registry.core.restores.restored import Lineage
+from volstore.registry.core.restores.rows import Ancestor
 
 
 def test_a_backup_is_the_clusters_own_only_by_its_origin_or_by_a_volume_that_the_cluster_has_had():

@@ -9,8 +9,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from volstore.registry.core.backups.access import RestoredAccess
-from volstore.registry.core.backups.tables import make_equal
 from volstore.registry.core.belongings import namespace_obstacle
 from volstore.registry.core.classes.rows import VolumeClass
 from volstore.registry.core.classes.use import follow_root
@@ -19,6 +17,8 @@ from volstore.registry.core.kept import after_restore
 from volstore.registry.core.kept.safeguards import with_safeguards
 from volstore.registry.core.lifecycle.disks import lives, owners
 from volstore.registry.core.nodes.plugins import set_registered
+from volstore.registry.core.restores.access import RestoredAccess
+from volstore.registry.core.restores.tables import make_equal
 from volstore.registry.core.state import State
 
 

@@ -7,8 +7,6 @@ from tests.registry.core.kept.conftest import HOUR, Site
 from tests.registry.core.machine import SECOND
 from volstore.protocol.backup_jobs import PRUNE
 from volstore.registry.api.lifecycle.operations import named_view
-from volstore.registry.core.backups import at_stake, pause
-from volstore.registry.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.classes.commands import PutClass
 from volstore.registry.core.classes.rows import Schedule, VolumeClass
 from volstore.registry.core.failover.commands import PauseFailover
@@ -16,6 +14,8 @@ from volstore.registry.core.failover.problems import of_failover
 from volstore.registry.core.kept.commands import EmptyBin, RestoreVolume, RevertVolume
 from volstore.registry.core.lifecycle.commands import CancelVolumeOperation, CreateVolumes, DeleteSnapshot, DeleteVolume
 from volstore.registry.core.lifecycle.rows import DELETE, DELETE_SNAPSHOT, VolumeOperation
+from volstore.registry.core.restores import at_stake, pause
+from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.registry.core.schedules.rows import OFF
 from volstore.registry.core.store.levels import LEVEL

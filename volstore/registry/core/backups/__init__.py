@@ -1,1 +1,0 @@
-"""Restoring a backup, and what the registry must distrust afterwards."""

@@ -1,0 +1,1 @@
+"""Restoring a registry backup, and what the registry must distrust afterwards."""
