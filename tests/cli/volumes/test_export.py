@@ -168,7 +168,7 @@ async def test_many_volumes_are_read_in_pages_and_come_out_as_they_do_alone(regi
     ids = [row.id for row in registry.state.newest_volumes()]
     alone = await cli("volume", "export", "-namespace=*", "--", *ids)
     monkeypatch.setattr("volstore.cli.volumes.definitions.read_volume", None)
-    monkeypatch.setattr("volstore.registry.api.volumes.overview.DETAILS_IN_A_PAGE", 1)
+    monkeypatch.setattr("volstore.registry.api.search.overview.DETAILS_IN_A_PAGE", 1)
     together = await cli("volume", "export", "-namespace=*")
     assert (together.code, together.stdout) == (0, alone.stdout)
     assert alone.stdout.count("plugin_id") > 1

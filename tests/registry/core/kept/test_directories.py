@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from tests.registry.core.kept.conftest import WITH_BIN, Site
 from tests.registry.core.kept.helpers import on_share
 from tests.registry.core.lifecycle.fleet import wanted
-from volstore.registry.api.volumes.snapshot_survival import snapshots_survive
+from volstore.registry.api.kept.snapshot_survival import snapshots_survive
 from volstore.registry.core.classes.commands import PutGuardedClass
 from volstore.registry.core.cluster_commands import AdoptLevel
 from volstore.registry.core.kept.commands import RevertVolume

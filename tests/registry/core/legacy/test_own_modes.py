@@ -3,7 +3,7 @@
 import pytest
 
 from tests.registry.core.machine import Machine, allocation, machine_with_plugin, volume
-from volstore.registry.api.volumes.restoring import _registering
+from volstore.registry.api.kept.restoring import _registering
 from volstore.registry.core.claims.allocation_commands import PutAllocations
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.registry.core.claims.rows import READ, READY_TO_FREE, WRITE

@@ -4,7 +4,7 @@ import pytest
 
 from tests.registry.core.nodes.declaring import ALL, VOLUME, ZFS, cluster
 from volstore.protocol.plugin_properties import Properties, read
-from volstore.registry.api.volumes.snapshot_survival import snapshots_survive
+from volstore.registry.api.kept.snapshot_survival import snapshots_survive
 from volstore.registry.core.joining.storage_class import AddStorageClass
 from volstore.registry.core.lifecycle.disks.sizes import shrink_refusal
 

@@ -5,9 +5,9 @@ from random import Random
 
 import pytest
 
-from volstore.registry.api.volumes import catalog as volume_catalog
-from volstore.registry.api.volumes.catalog import TimeSlice, VolumeCatalog, searched_text
-from volstore.registry.api.volumes.search import SORTS, Wanted, matching
+from volstore.registry.api.search import catalog as volume_catalog
+from volstore.registry.api.search.catalog import TimeSlice, VolumeCatalog, searched_text
+from volstore.registry.api.search.volumes import SORTS, Wanted, matching
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.queries import VolumeQuery
 from volstore.registry.core.volumes.rows import Volume

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from tests.registry.http.conftest import Api
-from volstore.registry.api.volumes import catalog
+from volstore.registry.api.search import catalog
 
 FIND = "/v1/volumes/find"
 

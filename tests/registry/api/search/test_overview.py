@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from volstore.protocol.volume_users import HOLD_SUFFIX
-from volstore.registry.api.volumes import search
+from volstore.registry.api.search import volumes
 from volstore.registry.core.lifecycle.rows import Disk
 from volstore.registry.core.nodes.commands import SetNodeStatus
 
@@ -126,8 +126,8 @@ async def test_a_search_for_trouble_asks_only_the_volumes_that_can_have_it(api, 
     await api.register("idle", ExternalID="disk-2")
     assert api.registry.apply(SetNodeStatus("node-1", "down")).status == 200
     asked = []
-    monkeypatch.setattr(search, "why_stuck", lambda state, volume: asked.append(volume.id))
-    monkeypatch.setattr(search, "usage_of", lambda state, board, volume: asked.append(volume.id))
+    monkeypatch.setattr(volumes, "why_stuck", lambda state, volume: asked.append(volume.id))
+    monkeypatch.setattr(volumes, "usage_of", lambda state, board, volume: asked.append(volume.id))
     for trouble in ("stuck", "full"):
         await read(api, f"/v1/volumes/find?trouble={trouble}")
     assert asked == ["db"]  # A scheduler's claim has no attachment, and so no usage.

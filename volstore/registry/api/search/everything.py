@@ -13,7 +13,7 @@ from msgspec import Struct
 from volstore.registry.api.common.resource import Resource, Right, Search
 from volstore.registry.api.common.views import View, encode
 from volstore.registry.api.resources import RESOURCES
-from volstore.registry.api.volumes.catalog import TimeSlice, VolumeCatalog, searched_text
+from volstore.registry.api.search.catalog import TimeSlice, VolumeCatalog, searched_text
 from volstore.registry.core.acl.callers import READ_JOB
 from volstore.registry.core.acl.rights import Acl
 from volstore.registry.core.state import State

@@ -7,8 +7,7 @@ import pytest
 
 from tests.registry.http.conftest import Api
 from tests.registry.http.guarded import MANAGEMENT, SEES_PROD, client, served, with_token
-from volstore.registry.api import search
-from volstore.registry.api.volumes import catalog
+from volstore.registry.api.search import catalog, everything
 from volstore.registry.core.claims.rows import Allocation
 from volstore.registry.core.volumes.queries import VolumeQuery
 from volstore.registry.http import toolkit
@@ -107,7 +106,7 @@ async def test_only_what_the_caller_may_see_is_found(guarded: Api) -> None:
 async def test_allocations_are_read_a_few_in_each_turn_and_the_first_are_shown(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(search, "AT_ONCE", 4)
+    monkeypatch.setattr(everything, "AT_ONCE", 4)
     monkeypatch.setattr(catalog, "SLICE_SECONDS", 0)
     await api.report_node()
     ids = [f"alloc-{number:02}" for number in range(60)]

@@ -12,11 +12,11 @@ from msgspec.structs import astuple, replace
 from volstore.protocol.refusals import VOLUME_EXISTS
 from volstore.protocol.volume_facts import FAILOVER
 from volstore.registry.api.common.views import View, encode
+from volstore.registry.api.kept.ways_back import can_swap, ways_back
 from volstore.registry.api.lifecycle import registering
 from volstore.registry.api.operator.cluster_admin import ClusterAdmin
 from volstore.registry.api.volumes.endpoints import MISSING_ID
 from volstore.registry.api.volumes.other_disks import refuse_to_guess
-from volstore.registry.api.volumes.ways_back import can_swap, ways_back
 from volstore.registry.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.registry.core.facts.commands import RegisterWithFacts
 from volstore.registry.core.facts.values import advice, own_facts

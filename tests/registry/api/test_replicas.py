@@ -7,7 +7,7 @@ from tests.registry.api.helpers import READS
 from tests.registry.core.replicas import troubles
 from tests.registry.core.replicas.cluster import shown
 from tests.registry.http.guarded import MANAGEMENT, client, served, with_token
-from volstore.registry.api.volumes import overview
+from volstore.registry.api.search import overview
 
 PATH = "/v1/volume/csi/v"
 

@@ -19,7 +19,7 @@ from volstore.registry.api.common.paging import in_order, itself
 from volstore.registry.api.common.schemas import NODE_ID, PLUGIN_ID
 from volstore.registry.api.common.views import View, encode
 from volstore.registry.api.health.catching_up import catch_up
-from volstore.registry.api.volumes.catalog import (
+from volstore.registry.api.search.catalog import (
     BLOCK,
     Block,
     TimeSlice,
@@ -28,8 +28,7 @@ from volstore.registry.api.volumes.catalog import (
     labels_of,
     searched_text,
 )
-from volstore.registry.api.volumes.lists import Page, rows_of_one_moment
-from volstore.registry.api.volumes.overview import (
+from volstore.registry.api.search.overview import (
     OverviewView,
     attached,
     class_of,
@@ -38,6 +37,7 @@ from volstore.registry.api.volumes.overview import (
     usage_of,
     why_stuck,
 )
+from volstore.registry.api.volumes.lists import Page, rows_of_one_moment
 from volstore.registry.core import safety
 from volstore.registry.core.nodes.rows import Plugin, shows_controller
 from volstore.registry.core.state import State

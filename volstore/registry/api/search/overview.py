@@ -16,8 +16,8 @@ from volstore.protocol.volume_users import HOLD_SUFFIX, count_users, listed
 from volstore.registry.api.common.paging import NEXT, rendered
 from volstore.registry.api.common.resource import immediate
 from volstore.registry.api.common.views import View
+from volstore.registry.api.replicas import ComparisonView, CopyView, comparison_of, copies_of
 from volstore.registry.api.volume_backups.views import VolumeBackupView, last_backup
-from volstore.registry.api.volumes.copies import ComparisonView, CopyView, comparison_of, copies_of
 from volstore.registry.api.volumes.views import VolumeView, nobody, volume_view
 from volstore.registry.core.attachments.problems import is_lost, is_stuck
 from volstore.registry.core.attachments.rows import ATTACHING, Attachment, HostClaim

@@ -18,6 +18,8 @@ from volstore.registry.api.common.filters import schema_of
 from volstore.registry.api.common.resource import Events, Resource, Right
 from volstore.registry.api.common.schemas import NAME
 from volstore.registry.api.common.views import View
+from volstore.registry.api.kept.restoring import EXTERNAL_ID
+from volstore.registry.api.kept.snapshot_survival import independent_copy_parameters, snapshots_survive
 from volstore.registry.api.lifecycle import learning
 from volstore.registry.api.lifecycle import volumes as lifecycle_volumes
 from volstore.registry.api.lifecycle.asking import header_secrets
@@ -25,8 +27,6 @@ from volstore.registry.api.lifecycle.operations import DETACH, Waiting
 from volstore.registry.api.volume_backups.yielding import make_way
 from volstore.registry.api.volumes.endpoints import MISSING_ID
 from volstore.registry.api.volumes.other_disks import used_bytes
-from volstore.registry.api.volumes.restoring import EXTERNAL_ID
-from volstore.registry.api.volumes.snapshot_survival import independent_copy_parameters, snapshots_survive
 from volstore.registry.core.acl.callers import WRITE_VOLUME
 from volstore.registry.core.attachments.unreachable import has_no_host
 from volstore.registry.core.conditions.traits import time_in_bin
