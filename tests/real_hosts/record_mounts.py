@@ -1,7 +1,7 @@
 """Records the mounts that real Docker and podman give to containers of several layouts, for the quick tests.
 
 As root, `.venv/bin/python -m tests.real_hosts.record_mounts` writes a file for each of the lab's engines into
-tests/hosts/run/recorded_mounts/. The volumes `main` and `more` are mounted at /srv/main and /srv/more.
+tests/hosts/run/containers/recorded_mounts/. The volumes `main` and `more` are mounted at /srv/main and /srv/more.
 """
 
 import json
@@ -74,7 +74,9 @@ def main():
             for engine in ("docker", "podman"):
                 version = re.search(r"\d+\.\d+", host.sh(f"{engine} --version"))[0]
                 text = json.dumps(_record(host, engine), indent=1).replace(folder, "/lab")
-                (CHECKOUT / f"tests/hosts/run/recorded_mounts/{engine}-{version}.json").write_text(text + "\n")
+                (CHECKOUT / f"tests/hosts/run/containers/recorded_mounts/{engine}-{version}.json").write_text(
+                    text + "\n"
+                )
         finally:
             lab.close()
 

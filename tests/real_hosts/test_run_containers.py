@@ -9,7 +9,7 @@ import pytest
 
 from tests.real_hosts.lab import until
 from tests.real_hosts.project import install_compose
-from volstore.hosts.run.survey import LOOK_SECONDS
+from volstore.hosts.run.containers.survey import LOOK_SECONDS
 
 UNIT = """\
 [Service]

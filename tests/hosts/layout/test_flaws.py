@@ -10,7 +10,7 @@ import pytest
 
 from volstore.hosts.layout import gathering, rules
 from volstore.hosts.layout.rules import HostPath, Sort
-from volstore.hosts.run import compose
+from volstore.hosts.run.containers import compose
 from volstore.linux.mounts import mountinfo
 from volstore.linux.process.workload import ExitError
 

@@ -11,11 +11,11 @@ import os
 import shlex
 import shutil
 import signal
+import sys
 from collections import Counter
 from pathlib import Path
-from types import ModuleType, SimpleNamespace
+from types import SimpleNamespace
 
-import volstore.hosts.run
 from tests.hosts.run.model_docker import ModelDocker
 from tests.simulation.loop import NodeLoop, Scheduler
 from volstore.hosts.layout import gathering
@@ -280,7 +280,7 @@ class ModelHost:
 
     def replace(self, **values):
         """Replace these global names in whichever modules of volstore/hosts/run have them."""
-        modules = [each for each in vars(volstore.hosts.run).values() if isinstance(each, ModuleType)]
+        modules = [module for name, module in sys.modules.items() if name.startswith("volstore.hosts.run.")]
         for name, value in values.items():
             having = [module for module in modules if name in vars(module)]
             assert having, name

@@ -6,7 +6,7 @@ import json
 import re
 from datetime import UTC, datetime
 
-from volstore.hosts.run.containers import ticks
+from volstore.hosts.run.containers.running import ticks
 from volstore.linux.engines.compose import ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL
 from volstore.linux.engines.containers import DOCKER, Container
 from volstore.linux.mounts.mountinfo import Mount

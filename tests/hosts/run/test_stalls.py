@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.hosts.run.test_barrier import service_of
+from tests.hosts.run.containers.test_barrier import service_of
 from volstore.hosts.run.service import News
 from volstore.hosts.run.turn import Turn
 from volstore.protocol.offers import Offer

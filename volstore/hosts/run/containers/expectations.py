@@ -10,9 +10,9 @@ import math
 import time
 from collections.abc import Collection, Mapping, Sequence
 
-from volstore.hosts.run import images, placement
-from volstore.hosts.run.facts import Facts
-from volstore.hosts.run.members import FRESH_SECONDS, Members
+from volstore.hosts.run.containers import images, placement
+from volstore.hosts.run.containers.inspection import Facts
+from volstore.hosts.run.containers.members import FRESH_SECONDS, Members
 from volstore.hosts.run.service import News, Service
 from volstore.linux.engines.containers import Container
 

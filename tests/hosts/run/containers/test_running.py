@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from volstore.hosts.run import containers as of_service
+from volstore.hosts.run.containers import running
 from volstore.linux.engines import containers
 
 OLD, NEW = (100, 7), (200, 8)
@@ -13,7 +13,7 @@ CONTAINER = containers.Running(containers.Container(containers.DOCKER, "0" * 64)
 
 def of_a_script():
     members = SimpleNamespace(own=set(), named=set(), of_project=set(), is_labelled=False)
-    return of_service.ServiceContainers([], None, None, SimpleNamespace(project=None), members)
+    return running.ServiceContainers([], None, None, SimpleNamespace(project=None), members)
 
 
 @pytest.mark.parametrize(
@@ -27,7 +27,7 @@ async def test_a_restart_of_docker_counts_although_no_search_had_found_the_conta
         monkeypatch.setattr(containers, "docker_daemon", lambda: daemon)
         monkeypatch.setattr(containers, "using", lambda also: running)
 
-    monkeypatch.setattr(of_service, "DAEMON_SECONDS", 0)
+    monkeypatch.setattr(running, "DAEMON_SECONDS", 0)
     own = of_a_script()
     show(before)
     assert own.find() == []

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.hosts.run.model_docker import BY_NAME, BY_PATH
-from volstore.hosts.run import clients
+from volstore.hosts.run.containers import clients
 from volstore.linux.engines import containers, layers
 from volstore.linux.engines.containers import Container, Running
 from volstore.linux.engines.layers import Layer

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from volstore.hosts.run.facts import Facts
+from volstore.hosts.run.containers.inspection import Facts
 from volstore.linux.engines.containers import Container
 from volstore.protocol.work import LINKED_AWAY
 

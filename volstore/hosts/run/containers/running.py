@@ -12,8 +12,8 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 
-from volstore.hosts.run.facts import GRACE_SECONDS
-from volstore.hosts.run.members import FRESH_SECONDS, Members
+from volstore.hosts.run.containers.inspection import GRACE_SECONDS
+from volstore.hosts.run.containers.members import FRESH_SECONDS, Members
 from volstore.hosts.run.service import News, Service
 from volstore.linux.engines import compose, containers
 from volstore.linux.engines.containers import Container, Place, Running

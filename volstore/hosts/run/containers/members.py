@@ -19,8 +19,9 @@ import shlex
 import time
 from collections.abc import Collection, Iterable, Sequence
 
-from volstore.hosts.run import clients, decisions, images
-from volstore.hosts.run.facts import Facts
+from volstore.hosts.run import decisions
+from volstore.hosts.run.containers import clients, images
+from volstore.hosts.run.containers.inspection import Facts
 from volstore.hosts.run.service import News, Service
 from volstore.linux.engines.containers import Container
 

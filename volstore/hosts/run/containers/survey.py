@@ -1,6 +1,6 @@
 """Follows what the engine says about the service's containers during a turn, and keeps the news about them up to date.
 
-/proc shows which containers run (containers.py). Only the engine knows their images, whether one was replaced on
+/proc shows which containers run (running.py). Only the engine knows their images, whether one was replaced on
 purpose or has crashed, and how long each may take to stop. This file gathers those facts. members.py says which
 containers are the service's, troubles.py says what is wrong with them, and placement.py says where their data lies.
 """
@@ -13,16 +13,16 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from volstore.hosts.run import clients, compose, images, placement, troubles
 from volstore.hosts.run.checks import patience
-from volstore.hosts.run.containers import ServiceContainers, ticks
-from volstore.hosts.run.engines import ASK_SECONDS, Engines
-from volstore.hosts.run.expectations import Expectations
-from volstore.hosts.run.facts import Facts
-from volstore.hosts.run.members import FRESH_SECONDS, Members
-from volstore.hosts.run.plans import mounts_of
+from volstore.hosts.run.containers import clients, compose, images, placement, troubles
+from volstore.hosts.run.containers.engines import ASK_SECONDS, Engines
+from volstore.hosts.run.containers.expectations import Expectations
+from volstore.hosts.run.containers.inspection import Facts
+from volstore.hosts.run.containers.members import FRESH_SECONDS, Members
+from volstore.hosts.run.containers.plans import mounts_of
+from volstore.hosts.run.containers.running import ServiceContainers, ticks
+from volstore.hosts.run.containers.troubles import UP_SECONDS, Life
 from volstore.hosts.run.service import News, Service
-from volstore.hosts.run.troubles import UP_SECONDS, Life
 from volstore.linux.engines import containers
 from volstore.linux.engines.compose import PROJECT_LABEL, Project
 from volstore.linux.engines.containers import DOCKER, Container

@@ -2,9 +2,9 @@
 
 import pytest
 
+from tests.hosts.run.containers.test_inventory import inventory
 from tests.hosts.run.model_docker import BY_NAME, BY_PATH
-from tests.hosts.run.test_inventory import inventory
-from volstore.hosts.run import clients, names
+from volstore.hosts.run.containers import clients, taken_name
 
 RUN = "docker run --name db.1 -v /srv/db:/data pg"
 STANDBY = {"Kind": "queued"}
@@ -12,7 +12,7 @@ STANDBY = {"Kind": "queued"}
 
 def stopped(host, command, seconds=60, name="db.1"):
     """Leave the container that a turn with this command has run for so many seconds, or one that was made by hand."""
-    labels = {names.START_LABEL: "earlier"} if command else {}
+    labels = {taken_name.START_LABEL: "earlier"} if command else {}
     old = host.docker.run(name, BY_PATH, labels=labels)
     old.created -= seconds
     old.end()

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from volstore.hosts.run import barrier, clients
+from volstore.hosts.run.containers import barrier, clients
 from volstore.hosts.run.service import News, Service
 from volstore.linux.engines import containers
 

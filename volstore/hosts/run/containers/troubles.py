@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from volstore.hosts.run.facts import Facts
+from volstore.hosts.run.containers.inspection import Facts
 
 CRASHES, CRASH_SECONDS, STEADY_SECONDS = 3, 600.0, 60.0
 """A container keeps crashing after CRASHES restarts within CRASH_SECONDS, until it has run for STEADY_SECONDS."""

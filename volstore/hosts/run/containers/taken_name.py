@@ -10,9 +10,9 @@ import re
 import uuid
 from collections.abc import Sequence
 
-from volstore.hosts.run import clients
-from volstore.hosts.run.engines import Engines
-from volstore.hosts.run.facts import Facts
+from volstore.hosts.run.containers import clients
+from volstore.hosts.run.containers.engines import Engines
+from volstore.hosts.run.containers.inspection import Facts
 from volstore.linux.engines import containers
 from volstore.linux.engines.containers import PODMAN, Container
 from volstore.linux.process.workload import ExitError

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from volstore.hosts.run import facts, placement
+from volstore.hosts.run.containers import inspection, placement
 from volstore.linux.engines import containers
 from volstore.linux.engines.containers import Place, Running
 from volstore.linux.mounts import mountinfo
@@ -21,7 +21,7 @@ class Recorded:
     def __init__(self, engine, layout, monkeypatch):
         record = RECORDS[engine][layout]
         self.own, self.host = (mountinfo.parse("\n".join(record[key]).encode()) for key in ("container", "host"))
-        self.facts = facts.facts_in(engine.split("-")[0], record["inspect"])
+        self.facts = inspection.facts_in(engine.split("-")[0], record["inspect"])
         self.running = Running(self.facts.container, ((1, 1),), None)
         self.places = {id: Place(f"/srv/{id}", self.host.holding(f"/srv/{id}").origin) for id in ("main", "more")}
         monkeypatch.setattr(mountinfo, "read", lambda: self.host)

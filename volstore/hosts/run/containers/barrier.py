@@ -17,11 +17,11 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from volstore.hosts.run import clients, names
-from volstore.hosts.run.containers import ServiceContainers
-from volstore.hosts.run.engines import Engines
-from volstore.hosts.run.facts import Facts
-from volstore.hosts.run.members import Members
+from volstore.hosts.run.containers import clients, taken_name
+from volstore.hosts.run.containers.engines import Engines
+from volstore.hosts.run.containers.inspection import Facts
+from volstore.hosts.run.containers.members import Members
+from volstore.hosts.run.containers.running import ServiceContainers
 from volstore.hosts.run.service import News, Service
 from volstore.linux.engines import containers
 from volstore.linux.engines.compose import ONE_OFF_LABEL
@@ -67,7 +67,7 @@ class Barrier:
         its container without a volume."""
         self.is_clear = False
         if self.members.is_labelled:
-            self._label = f"{names.START_LABEL}={uuid.uuid4()}"
+            self._label = f"{taken_name.START_LABEL}={uuid.uuid4()}"
             options = [f"--label={self._label}", *["--cgroups=enabled"] * clients.detaches_in_own_cgroup(command)]
             options += [f"--name={self._name}"] if self._name not in ("", clients.name_in(command)) else []
             command = clients.with_option(command, *options, *clients.host_name_options(command, self._service.volume))
@@ -162,7 +162,7 @@ class Barrier:
         """Ask the questions of `clear` without acting, and return what would keep the command from starting, or "".
         Raises OSError."""
         found, paths = await self._engines.inspect(await self._listed()), self._service.paths
-        if not (name := self._name_to_free()) or not (bearer := await names.bearer_of(self._users_engines, name)):
+        if not (name := self._name_to_free()) or not (bearer := await taken_name.bearer_of(self._users_engines, name)):
             return ""
         if any(one.container == bearer and (one.writes_path(paths) or one.writes_name(paths)) for one in found):
             return ""  # The barrier stops that container.
@@ -195,7 +195,7 @@ class Barrier:
                 found = [each for each in own.in_the_way() if each.container not in staying]
                 called = await self._disarm_running(found)
                 if not found and self._name_to_free():
-                    self._name = await names.free_name(self._users_engines, service.command)
+                    self._name = await taken_name.free_name(self._users_engines, service.command)
             except OSError as error:  # A question also fails if a container is removed at that moment.
                 news.say(f"waits for the engine: {(why := str(error))}")
                 await asyncio.sleep(_AGAIN_SECONDS)

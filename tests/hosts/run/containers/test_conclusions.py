@@ -7,10 +7,10 @@ from types import SimpleNamespace
 import pytest
 
 from tests.hosts.run.model_docker import BY_NAME, BY_PATH, COMPOSE, OF_PROJECT, READ_ONLY, id_of
-from volstore.hosts.run import compose
-from volstore.hosts.run.containers import ServiceContainers
-from volstore.hosts.run.engines import Engines
-from volstore.hosts.run.facts import Facts
+from volstore.hosts.run.containers import compose
+from volstore.hosts.run.containers.engines import Engines
+from volstore.hosts.run.containers.inspection import Facts
+from volstore.hosts.run.containers.running import ServiceContainers
 from volstore.hosts.run.service import News
 from volstore.linux.engines.compose import ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL, Project
 from volstore.linux.engines.containers import DOCKER, PODMAN, Container, Place

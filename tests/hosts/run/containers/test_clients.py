@@ -4,7 +4,7 @@ import shlex
 
 import pytest
 
-from volstore.hosts.run.clients import volume_named_in, without_unsafe_policy
+from volstore.hosts.run.containers.clients import volume_named_in, without_unsafe_policy
 
 
 @pytest.mark.parametrize(

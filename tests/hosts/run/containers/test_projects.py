@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from volstore.hosts.run import compose, images, plans
-from volstore.hosts.run.engines import Engines
+from volstore.hosts.run.containers import compose, images, plans
+from volstore.hosts.run.containers.engines import Engines
 from volstore.hosts.run.service import News
 from volstore.linux.engines.compose import ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL, Project
 from volstore.protocol.offers import ServiceRecord

@@ -2,8 +2,8 @@
 
 import pytest
 
-from volstore.hosts.run.facts import Facts
-from volstore.hosts.run.placement import Verdict, View, verdict_on
+from volstore.hosts.run.containers.inspection import Facts
+from volstore.hosts.run.containers.placement import Verdict, View, verdict_on
 from volstore.linux.engines.containers import Container
 
 UNNAMED = "0" * 64

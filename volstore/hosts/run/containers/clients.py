@@ -8,8 +8,8 @@ import shutil
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
-from volstore.hosts.run import images
-from volstore.hosts.run.facts import Facts
+from volstore.hosts.run.containers import images
+from volstore.hosts.run.containers.inspection import Facts
 from volstore.hosts.run.service import Service
 from volstore.linux.process import cgroups
 

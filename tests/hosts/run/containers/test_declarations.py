@@ -2,11 +2,11 @@
 
 import pytest
 
+from tests.hosts.run.containers.test_barrier import service_of
+from tests.hosts.run.containers.test_inventory import LAST_HOLDER, UNNAMED, inventory
 from tests.hosts.run.model_docker import BY_PATH, COMPOSE, READ_ONLY, id_of, part
-from tests.hosts.run.test_barrier import service_of
-from tests.hosts.run.test_inventory import LAST_HOLDER, UNNAMED, inventory
-from volstore.hosts.run import clients, compose
 from volstore.hosts.run.checks import Health
+from volstore.hosts.run.containers import clients, compose
 from volstore.linux.engines.compose import PROJECT_LABEL
 
 RUN = "docker run pg"

@@ -13,8 +13,8 @@ from collections.abc import Collection, Sequence
 from datetime import datetime
 from typing import Any
 
-from volstore.hosts.run.facts import Facts, facts_in
-from volstore.hosts.run.plans import Plan, plan_of
+from volstore.hosts.run.containers.inspection import Facts, facts_in
+from volstore.hosts.run.containers.plans import Plan, plan_of
 from volstore.hosts.run.service import News, Service
 from volstore.linux.engines import containers
 from volstore.linux.engines.compose import PROJECT_LABEL, Project
