@@ -27,8 +27,8 @@ from volstore.client import (
 )
 from volstore.client.exchange import Answer, Request
 from volstore.client.over_aiohttp import OverAiohttp
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.core.acl.commands import PutAclPolicy
-from volstore.registry.core.acl.policy import parse_policy
 
 
 @pytest.fixture

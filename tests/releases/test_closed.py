@@ -97,7 +97,7 @@ def test_a_change_to_what_servers_store_apply_or_send_needs_a_level(change):
     [
         ("volstore/registry/api/health/checks.py",),
         ("volstore/registry/api/volumes/endpoints.py",),
-        ("volstore/registry/core/usage/problems.py",),
+        ("volstore/registry/health/storage/problems.py",),
         ("volstore/registry/http/server/server.py",),
         ("volstore/cli/services.py",),
         ("volstore/hosts/node/daemon.py",),

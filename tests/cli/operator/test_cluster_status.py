@@ -31,7 +31,7 @@ async def fleet(registries, monkeypatch):
     made.create("v")
     made.create("w")
     monkeypatch.setattr(type(registry), "state", property(lambda _: made.state))
-    monkeypatch.setattr("volstore.registry.api.volumes.safety.time", SimpleNamespace(time_ns=lambda: made.state.stamp))
+    monkeypatch.setattr("volstore.registry.api.health.safety.time", SimpleNamespace(time_ns=lambda: made.state.stamp))
     return made
 
 
@@ -165,7 +165,7 @@ async def test_after_a_failover_the_first_line_says_where_the_services_run(url, 
     assert piped.stderr.startswith("Services pg, shop now run on host b, after a failover.\n")
     assert (piped.code, len(piped.stdout.splitlines())) == (0, 5)
     assert (await cli("operator", "health")).stderr.count("`volstore node replace -- a`") == 1
-    monkeypatch.setattr("volstore.registry.api.volumes.safety.INCIDENT_DAYS", 0)
+    monkeypatch.setattr("volstore.registry.api.health.safety.INCIDENT_DAYS", 0)
     assert "after a failover" not in (await cli("status")).stderr
 
 

@@ -246,7 +246,7 @@ async def test_a_comparison_is_asked_for_and_status_shows_its_result(serve, cli)
 
 @pytest.mark.parametrize("is_down", [True, False], ids=["dead_node_agent", "hanging_unmount"])
 async def test_a_move_that_cannot_finish_advises_to_switch_the_holder_off(serve, cli, monkeypatch, is_down):
-    monkeypatch.setattr("volstore.registry.core.standbys.problems.HAND_OVER_SECONDS", 0)
+    monkeypatch.setattr("volstore.registry.health.services.problems.HAND_OVER_SECONDS", 0)
     machine = serve(held(standby=False))
     for node in "ab":
         sees(machine, node, connected=True, disk="UpToDate")

@@ -21,7 +21,6 @@ from volstore.protocol.replicas import IN_STEP, PARTED, PROMOTE, RESYNC, TAKE_OV
 from volstore.registry.api.operator.causes import causes_of
 from volstore.registry.api.operator.health import SERVER
 from volstore.registry.core.attachments.commands import FenceNode
-from volstore.registry.core.attachments.problems import of_mounts
 from volstore.registry.core.claims.commands import ClaimVolume
 from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.nodes.commands import SetNodeStatus
@@ -31,6 +30,7 @@ from volstore.registry.core.replicas.commands import AskAboutCopy, RecallPair
 from volstore.registry.core.replicas.reports import ReportPool
 from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.standbys.commands import JoinQueue
+from volstore.registry.health.nodes.problems import of_mounts
 
 
 class Owner:
@@ -95,7 +95,7 @@ class Owner:
 
 @pytest.fixture
 def owner(serve, cli, monkeypatch):
-    monkeypatch.setattr("volstore.registry.api.volumes.safety.INCIDENT_DAYS", 10**5)  # The played clock is in the past.
+    monkeypatch.setattr("volstore.registry.api.health.safety.INCIDENT_DAYS", 10**5)  # The played clock is in the past.
     monkeypatch.setattr("volstore.client.client.HELD", 0.1)  # The played hosts wake no blocking query.
     return Owner(serve, cli)
 

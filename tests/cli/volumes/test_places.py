@@ -12,8 +12,8 @@ from tests.problems import seen
 from tests.registry.http.conftest import quiet_log
 from volstore.registry.api.health import checks
 from volstore.registry.core.attachments import unreachable
-from volstore.registry.core.usage import problems
 from volstore.registry.core.volumes.rows import Topology
+from volstore.registry.health.storage import problems
 
 __all__ = ["quiet_log"]
 WEEK = 7 * 24 * 3600 * 10**9

@@ -15,8 +15,8 @@ from volstore.hosts.node.lifeline import tell
 from volstore.hosts.node.registry import Refused, Registry
 from volstore.hosts.node.work import RegistryUnavailable
 from volstore.protocol.boots import ADMITTED, WAITS, Verdict
-from volstore.registry.core.nodes.clones import of_clones
 from volstore.registry.core.nodes.commands import SetNodeStatus
+from volstore.registry.health.nodes.clones import of_clones
 
 __all__ = ["api"]
 

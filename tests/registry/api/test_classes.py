@@ -5,8 +5,8 @@ import json
 import pytest
 
 from tests.registry.http.guarded import MANAGEMENT, NODE_SECRET, client, served, with_token
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.core.acl.commands import PutAclPolicy
-from volstore.registry.core.acl.policy import parse_policy
 
 FAST = {
     "PluginID": "plugin-id1",

@@ -11,10 +11,10 @@ from tests.registry.http.cluster_admin import OneNode
 from tests.registry.http.conftest import SETTINGS, Api, stub, volume
 from tests.registry.http.guarded import DENIED, MANAGEMENT, NODE_SECRET, client, make_token, served, with_token
 from tests.registry.http.routes import API
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.api.operator.endpoints import operator_routes
 from volstore.registry.api.routes import api_server
 from volstore.registry.core.acl.commands import PutAclPolicy
-from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.rows import READ, Allocation
 from volstore.registry.core.legacy.commands import ClaimVolumeV1

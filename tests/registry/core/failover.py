@@ -12,12 +12,12 @@ from volstore.registry.core.claims.allocation_commands import PutAllocationsAnyw
 from volstore.registry.core.claims.commands import ClaimVolume
 from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.failover.commands import BeginFence, ReportFence, SetFailover
-from volstore.registry.core.failover.problems import of_failover
 from volstore.registry.core.failover.rows import Switch
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.restores.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.standbys.commands import JoinQueue
 from volstore.registry.core.store.levels import LEVEL
+from volstore.registry.health.services.failover import of_failover
 
 KEY = ("default", "v")
 PASSWORD = "hunter2; $(x)"

@@ -4,17 +4,17 @@ from tests.problems import of_volume
 from tests.registry.core.attachments.helpers import managed, report
 from tests.registry.core.machine import Machine, allocation, set_device, volume
 from volstore.protocol import service_events as events
-from volstore.registry.core.attachments.problems import of_queue
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.failover.commands import SetFailover
 from volstore.registry.core.standbys.commands import JoinQueue
 from volstore.registry.core.standbys.inventories import ReportInventory
-from volstore.registry.core.standbys.problems import of_service
 from volstore.registry.core.standbys.rows import Inventory
 from volstore.registry.core.standbys.services import ReportService
 from volstore.registry.core.store.levels import LEVEL
+from volstore.registry.health.nodes.problems import of_queue
+from volstore.registry.health.services.problems import of_service
 
 NODES = "abcd"
 KEY = ("default", "v")

@@ -14,14 +14,14 @@ from volstore.registry.core.failover import demand
 from volstore.registry.core.failover.commands import SetFailover
 from volstore.registry.core.nodes.commands import SetNodeStatus, UpdateDrain
 from volstore.registry.core.nodes.rows import Drain
-from volstore.registry.core.safety import why_no_failover
-from volstore.registry.core.standbys import automatic
 from volstore.registry.core.standbys.commands import LeaveQueue, MoveVolume
 from volstore.registry.core.standbys.inventories import ReportFindings, ReportInventory
 from volstore.registry.core.standbys.owner import SetServiceState
 from volstore.registry.core.standbys.rows import Findings, Inventory, Standing
 from volstore.registry.core.standbys.standing import ReportStanding
 from volstore.registry.core.volumes.rows import Topology
+from volstore.registry.health.safety import why_no_failover
+from volstore.registry.health.services import automatic
 
 
 def runs(machine, node, version):

@@ -13,8 +13,8 @@ from volstore.registry.core.failover.commands import SetFailover
 from volstore.registry.core.failover.demand import is_wanted
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.refused.commands import ReportRefusedUses, changes_nothing
-from volstore.registry.core.refused.reading import of_refused_uses
 from volstore.registry.core.refused.rows import RefusedUse
+from volstore.registry.health.volumes.refused_uses import of_refused_uses
 
 WAITS = ReportRefusedUses("b", "boot", (RefusedUse(*KEY, True, "container db", "a has it"),))
 

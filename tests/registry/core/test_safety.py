@@ -12,10 +12,10 @@ from tests.registry.core.volume_backups.saving_fleet import SavingFleet
 from volstore.registry.core.facts.commands import SetFacts
 from volstore.registry.core.failover.commands import PauseFailover, SetFailover
 from volstore.registry.core.nodes.commands import SetNodeStatus
-from volstore.registry.core.safety import has_recent_backup, has_two_copies, why_no_failover
 from volstore.registry.core.standbys.commands import JoinQueue
 from volstore.registry.core.volume_backups.commands import DeleteBackups, TuneBackups
 from volstore.registry.core.volume_backups.settings import DAY
+from volstore.registry.health.safety import has_recent_backup, has_two_copies, why_no_failover
 
 
 @pytest.mark.parametrize(

@@ -8,8 +8,8 @@ from typing import Any
 
 from tests.registry.core.machine import grant_token, put_volumes
 from tests.registry.http.conftest import SETTINGS, Api, serve
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.core.acl.commands import PutAclPolicy
-from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.rows import Allocation
 from volstore.registry.core.namespaces.commands import PutNamespace

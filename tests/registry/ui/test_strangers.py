@@ -12,8 +12,8 @@ from playwright.sync_api import Browser
 from tests.bench.costs import serving
 from tests.registry.http.registry import InProcessRegistry
 from tests.registry.ui.conftest import STRANGER
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.core.acl.commands import PutAclPolicy
-from volstore.registry.core.acl.policy import parse_policy
 
 WRITE = "async url => { await fetch(url, {method: 'POST', mode: 'no-cors', body: '{\"Name\": \"stolen\"}'}) }"
 

@@ -22,11 +22,11 @@ from volstore.protocol.refusals import FAILING_OVER
 from volstore.protocol.volume_users import HOLD_SUFFIX
 from volstore.protocol.work import Work
 from volstore.registry.api.attachments.endpoints import ReadWork
+from volstore.registry.api.claims.reasons import reason_of_conflict
 from volstore.registry.core.attachments.commands import ReportAttachments, ReportOutcome
 from volstore.registry.core.attachments.rows import TargetState, VolumeState
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
-from volstore.registry.core.claims.reasons import reason_of_conflict
 from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.failover.commands import ReportCheck, ReportFence
 from volstore.registry.core.failover.host_commands import ReportAgent

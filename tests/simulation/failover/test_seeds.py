@@ -10,7 +10,7 @@ from tests.simulation.failover.rules import Broken
 from tests.simulation.failover.world import FALLBACK, GUEST, PLAIN, RARE_FAULTS, RESTARTS, TWO_SUPPLIES, World
 from volstore.registry.core.failover.commands import DeleteFenceDevice, PauseFailover
 from volstore.registry.core.failover.host_commands import ReportAgent, RequestPowerOff
-from volstore.registry.core.failover.problems import of_failover
+from volstore.registry.health.services.failover import of_failover
 from volstore.registry.server.leader.heartbeats import HeartbeatSettings
 
 FOUND_BY = {

@@ -20,7 +20,6 @@ from volstore.registry.core.lifecycle.disks.lives import in_remade_namespace, vo
 from volstore.registry.core.replicas import access, checks, cures, replacing, tunnel
 from volstore.registry.core.replicas.commands import ReplaceCopy, UseCopy
 from volstore.registry.core.replicas.condition import CATCHING_UP, CURRENT, Condition, conditions
-from volstore.registry.core.replicas.problems import is_being_made
 from volstore.registry.core.replicas.rows import ReplicatedDisk
 from volstore.registry.core.rules import Refusal, quoted, short
 from volstore.registry.core.state import State
@@ -28,6 +27,7 @@ from volstore.registry.core.store.errors import ApiError
 from volstore.registry.core.usage.storage_board import StorageBoard
 from volstore.registry.core.volumes.rows import Volume
 from volstore.registry.core.wording import for_people, host_name
+from volstore.registry.health.replicas.problems import is_being_made
 from volstore.registry.http import toolkit as http
 
 _DISK = http.Parameter("external_id", "Which disk, if one that is kept or in the bin has had this ID too.")

@@ -18,7 +18,7 @@ from tests.hosts.node.backups.helpers import flip_a_byte, largest, refusal
 from volstore.hosts.node.backups import process, program, target, top_directory
 from volstore.hosts.node.moments.access import Yielded
 from volstore.protocol.backup_jobs import Catalogue, Check, Found, Prune, Report, Save, Setup, Source
-from volstore.registry.core.volume_backups import problems
+from volstore.registry.health.backups import problems
 
 
 def files_of(folder):

@@ -16,12 +16,12 @@ from tests.registry.core.machine import grant_token
 from tests.registry.http.conftest import SETTINGS, Api, serve, volume
 from tests.registry.http.guarded import MANAGEMENT, NOT_FOUND, VOLUMES, client, make_token, served, with_token
 from tests.registry.http.routes import API
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.api.operator.cluster import metrics_route
 from volstore.registry.api.operator.endpoints import operator_routes
 from volstore.registry.api.unsupported import EMPTY_LISTS
 from volstore.registry.core.acl.commands import OfferSession, OpenSession, PutAclPolicy, PutAclRole
 from volstore.registry.core.acl.methods import PutAuthMethod, PutBindingRule
-from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.acl.rows import MethodConfig
 from volstore.registry.http.auth.rights import management, nothing
 from volstore.registry.http.server.declaration import Admin, Local, Read, Write

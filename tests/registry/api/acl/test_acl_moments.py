@@ -23,8 +23,8 @@ from tests.registry.http.guarded import (
     waiting,
     with_token,
 )
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.core.acl.commands import DeleteAclPolicy, DeleteAclToken, PutAclPolicy
-from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.namespaces.commands import PutNamespace
 
 

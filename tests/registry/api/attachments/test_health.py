@@ -24,12 +24,12 @@ from volstore.registry.api.health.flapping import LOSSES, WINDOW_SECONDS, Flappi
 from volstore.registry.api.health.metrics import families
 from volstore.registry.api.health.report import MOST_SHOWN
 from volstore.registry.api.operator.causes import causes_of
-from volstore.registry.core.attachments import problems as troubles
 from volstore.registry.core.attachments.commands import FenceNode, ReportAttachments
-from volstore.registry.core.attachments.problems import fence_helps
 from volstore.registry.core.attachments.rows import TargetState, UnexpectedMount, VolumeState
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
+from volstore.registry.health.nodes import problems as troubles
+from volstore.registry.health.nodes.problems import fence_helps
 
 
 def problems(state, flapping):

@@ -16,9 +16,9 @@ from tests.registry.http.guarded import (
     served,
     with_token,
 )
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.core.acl.commands import DeleteAclToken, PutAclPolicy
 from volstore.registry.core.acl.methods import PutAuthMethod, PutBindingRule
-from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.acl.rows import MethodConfig
 from volstore.registry.core.volumes.commands import DeregisterVolume
 

@@ -156,7 +156,7 @@ def test_a_backup_that_has_hung_for_long_is_a_problem_after_one_attempt(monkeypa
 
 @pytest.mark.parametrize(("used", "expected"), [(90, []), (99, ["volume-full"])])
 def test_notifications_get_no_notices_and_search_for_no_unsaved_volumes(monkeypatch, used, expected):
-    monkeypatch.delattr("volstore.registry.core.volume_backups.notices.of_all")
+    monkeypatch.delattr("volstore.registry.health.backups.notices.of_all")
     assert [problem.kind for problem in without_notices(measured(Usage(used, 100 - used, 100)))] == expected
 
 

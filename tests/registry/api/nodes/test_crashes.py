@@ -8,7 +8,7 @@ from tests.problems import seen
 from volstore.protocol.crashes import CRASHED_AT, DAMAGED, TROUBLE
 from volstore.protocol.replicas import RESETS
 from volstore.registry.api.health.report import health_view
-from volstore.registry.core.nodes import crashes
+from volstore.registry.health.nodes import crashes
 
 STALL, DAY = "disk vda had stopped ending writes", 86_400
 

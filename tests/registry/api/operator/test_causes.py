@@ -9,9 +9,9 @@ from tests.registry.http.guarded import MANAGEMENT
 from volstore.registry.api.health.flapping import Flapping
 from volstore.registry.api.operator.causes import causes_of
 from volstore.registry.api.operator.health import SERVER, Report, judge, silent_server
-from volstore.registry.core.attachments.problems import PLUGIN_UNHEALTHY
 from volstore.registry.core.problem import Problem
 from volstore.registry.core.wording import node_name
+from volstore.registry.health.nodes.problems import PLUGIN_UNHEALTHY
 
 __all__ = ["fleet"]
 

@@ -13,10 +13,10 @@ from tests.registry.http.conftest import Api
 from tests.registry.http.guarded import EVERYWHERE, MANAGEMENT, SEES_PROD, make_token, served, with_token
 from tests.registry.http.registry import InProcessRegistry
 from tests.registry.http.watch.changes import BEGINNING, STEPS, Restore
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.api.volumes import lists as volume_changes
 from volstore.registry.api.volumes.endpoints import LIST
 from volstore.registry.core.acl.commands import PutAclPolicy
-from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.commands import Command
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.restores.commands import NoteRecovery

@@ -4,6 +4,7 @@ from hashlib import sha256
 
 from tests.registry.core.machine import SECOND, Machine, allocation, grant_token, node, put_node, put_volumes, volume
 from volstore.protocol.replicas import Copy, Pair
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.core.acl.commands import (
     BootstrapAcl,
     DeleteAclPolicy,
@@ -18,7 +19,6 @@ from volstore.registry.core.acl.commands import (
     PutJobPolicy,
 )
 from volstore.registry.core.acl.methods import DeleteAuthMethod, DeleteBindingRule, LogIn, PutAuthMethod, PutBindingRule
-from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.acl.rows import Caller, JobAcl, MethodConfig
 from volstore.registry.core.answers import RememberAnswer
 from volstore.registry.core.attachments.commands import CancelOperation, FenceNode, ReportAttachments, ReportOutcome

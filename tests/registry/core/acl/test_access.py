@@ -20,6 +20,7 @@ from tests.registry.core.acl.access import (
 )
 from tests.registry.core.acl.management import MANAGEMENT_ALONE
 from tests.registry.core.machine import SECOND, Machine, allocation, grant_token, put_volumes, volume
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.core.acl.commands import (
     EXPIRED_REMOVED_AT_ONCE,
     BootstrapAcl,
@@ -27,7 +28,6 @@ from volstore.registry.core.acl.commands import (
     DeleteAclToken,
     PutAclPolicy,
 )
-from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.acl.rows import Caller
 from volstore.registry.core.acl.tables import POLICY, TOKEN
 from volstore.registry.core.claims.allocation_commands import DeleteAllocation, PutAllocations

@@ -6,6 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.registry.core.machine import SECOND, Machine, fsm_at, grant_token, node, put_node, put_volumes, volume
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.core.acl.commands import (
     BootstrapAcl,
     DeleteAclPolicy,
@@ -21,7 +22,6 @@ from volstore.registry.core.acl.commands import (
     RoleName,
 )
 from volstore.registry.core.acl.methods import DeleteAuthMethod, LogIn, PutAuthMethod, PutBindingRule
-from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.acl.rows import Caller, JobAcl, KeyHolder, MethodConfig
 from volstore.registry.core.cluster_commands import AdvanceTime
 from volstore.registry.core.codec import Stamped, encode

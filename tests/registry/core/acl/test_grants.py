@@ -2,6 +2,7 @@
 
 from tests.registry.core.acl.access import hashed, prepared
 from tests.registry.core.machine import Machine, grant_token
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.core.acl.commands import (
     ONE_TIME_LIFE,
     DeleteAclToken,
@@ -22,7 +23,6 @@ from volstore.registry.core.acl.methods import (
     PutBindingRule,
     with_kept_secret,
 )
-from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.acl.rows import AclPolicy, AclToken, GrantedToken, JobAcl, JobPolicy, MethodConfig
 from volstore.registry.core.acl.tables import ONE_FAMILY
 from volstore.registry.core.legacy.commands import PutAclTokenV1

@@ -3,8 +3,8 @@
 from hashlib import sha256
 
 from tests.registry.core.machine import Machine, grant_token, volume
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.core.acl.commands import OfferSession, PutAclPolicy, PutAclRole, PutAclToken, RoleName
-from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.nodes.rows import Node
 from volstore.registry.core.restores.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.registry.core.store.logtime import MAX_STEP

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from volstore.registry.api.acl.policy_parser import LONGEST_RULES, PolicyError, parse_policy, read_policy
 from volstore.registry.core.acl.commands import PutAclPolicy
-from volstore.registry.core.acl.policy import LONGEST_RULES, PolicyError, parse_policy, read_policy
 from volstore.registry.core.acl.rights import AREAS, NAMESPACE_POLICIES, Acl, NamedRule, Rules, level_of_rules
 from volstore.registry.core.commands import level_of
 

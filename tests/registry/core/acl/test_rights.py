@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.registry.core.acl.policies import NAMES, rules
-from volstore.registry.core.acl.policy import parse_policy
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.core.acl.rights import (
     AREAS,
     CAPABILITIES,

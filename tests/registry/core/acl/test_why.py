@@ -7,9 +7,9 @@ from hypothesis import strategies as st
 from tests.registry.core.acl.access import hashed, put_policy
 from tests.registry.core.acl.policies import NAMES, rules
 from tests.registry.core.machine import Machine
+from volstore.registry.api.acl.explaining import askable, explain
 from volstore.registry.core.acl.commands import PutAclPolicy, PutAclRole, PutAclToken, RoleName
 from volstore.registry.core.acl.rights import AREAS, CAPABILITIES, DENY, OPERATOR_CAPABILITIES, Rules
-from volstore.registry.core.acl.why import askable, explain
 
 
 @settings(max_examples=50, deadline=None)

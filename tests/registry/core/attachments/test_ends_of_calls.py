@@ -6,10 +6,10 @@ from tests.registry.core.attachments.helpers import call, fleet, managed, releas
 from tests.registry.core.machine import volume
 from volstore.registry.api.attachments.endpoints import _attachment
 from volstore.registry.core.attachments.commands import CancelOperation, FenceNode
-from volstore.registry.core.attachments.problems import UNMOUNT_STUCK
 from volstore.registry.core.attachments.rows import ASSIGNED, ATTACHED, QUEUED
 from volstore.registry.core.claims.commands import ClaimVolume
 from volstore.registry.core.claims.rows import WRITE
+from volstore.registry.health.nodes.problems import UNMOUNT_STUCK
 
 
 def test_a_detach_that_finds_nothing_is_repeated_until_an_operator_ends_it() -> None:

@@ -19,11 +19,11 @@ from tests.registry.core.attachments.sharing import (
 from tests.registry.core.machine import allocation, drain_node, fingerprint, node, put_managed_node, set_device
 from tests.registry.core.restores.helpers import tell
 from volstore.protocol.refusals import FAILING_OVER, LEAVING, NEVER, NO_VOLUME, NODE_CLOSED, NOT_YET, TAKEN, reason_in
+from volstore.registry.api.claims.reasons import reason_of_conflict
 from volstore.registry.core.attachments.commands import FenceNode
 from volstore.registry.core.attachments.rows import UnexpectedMount
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import ClaimVolume
-from volstore.registry.core.claims.reasons import reason_of_conflict
 from volstore.registry.core.claims.rows import READ, WRITE
 from volstore.registry.core.failover.commands import SetFailover
 from volstore.registry.core.nodes.commands import SetNodeStatus

@@ -3,12 +3,12 @@
 import pytest
 
 from tests.registry.core.machine import Machine, allocation, claim_volume, put_volumes, volume
-from volstore.registry.core.claims import problems
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.rows import READ, RELEASE, WRITE
 from volstore.registry.core.cluster_commands import AdoptLevel
 from volstore.registry.core.namespaces.commands import PutNamespace
 from volstore.registry.core.store.levels import FLOOR, LEVEL
+from volstore.registry.health.volumes import writers
 
 ONE, MANY, READERS = "single-node-writer", "multi-node-multi-writer", "multi-node-reader-only"
 
@@ -45,7 +45,7 @@ def with_first_writer(first, second, *, level=LEVEL, namespace="default", disk="
 def test_the_claims_of_one_name_count_for_the_other(first, second, mode, status):
     machine = with_first_writer(first, second)
     assert machine.do(claim_volume("default", "e", "a2", mode)).status == status
-    assert list(problems.of_disks(machine.state)) == []
+    assert list(writers.of_disks(machine.state)) == []
     machine.done(claim_volume("default", "d", "a1", RELEASE, 3))
     machine.done(claim_volume("default", "e", "a2", mode))
 
@@ -63,13 +63,13 @@ def test_two_writers_from_before_the_upgrade_stay_and_are_named(namespace, words
     machine.done(second)
     machine.done(claim_volume("default", "d", "a1", WRITE))
 
-    found = list(problems.of_disks(machine.state))
+    found = list(writers.of_disks(machine.state))
     assert [(problem.namespace, problem.volume_id) for problem in found] == [("default", "d"), (namespace, "e")]
     assert found[0].text == f'the disk "disk" has two writers: it is written as volume d, and as {words}'
-    assert list(problems.of_volume(machine.state, machine.volume("d"))) == found[:1]
+    assert list(writers.of_volume(machine.state, machine.volume("d"))) == found[:1]
 
     machine.done(claim_volume(namespace, "e", "a2", RELEASE, 3))
-    assert list(problems.of_disks(machine.state)) == []
+    assert list(writers.of_disks(machine.state)) == []
     assert machine.do(second).status == 409
 
 
@@ -77,4 +77,4 @@ def test_two_writers_from_before_the_upgrade_stay_and_are_named(namespace, words
 def test_several_writers_on_one_node_are_no_problem_if_the_mode_allows_them(node, count):
     machine = with_first_writer("single-node-multi-writer", "single-node-multi-writer", level=FLOOR, node=node)
     machine.done(claim_volume("default", "e", "a2", WRITE))
-    assert len(list(problems.of_disks(machine.state))) == count
+    assert len(list(writers.of_disks(machine.state))) == count

@@ -9,11 +9,11 @@ from tests.problems import of_registry, of_volume
 from tests.registry.core.classes.helpers import minutes, schedule, taken
 from tests.registry.core.classes.storage import Storage
 from volstore.protocol.plugin_properties import INCONSISTENT
-from volstore.registry.api.kept.ways_back import ways_back
 from volstore.registry.core.lifecycle.commands import ReportCall, TakeSnapshots, WantedSnapshot
 from volstore.registry.core.lifecycle.rows import is_inconsistent
 from volstore.registry.core.schedules.rows import OFF
 from volstore.registry.core.store import levels
+from volstore.registry.health.volumes.ways_back import ways_back
 
 
 class Busy(Storage):

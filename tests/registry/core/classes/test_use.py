@@ -3,9 +3,9 @@
 import pytest
 
 from tests.registry.core.classes.storage import Storage, create
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.core.acl.callers import rights_of
 from volstore.registry.core.acl.commands import PutAclPolicy
-from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.acl.rows import Caller
 from volstore.registry.core.classes.commands import DeleteClass
 from volstore.registry.core.commands import may

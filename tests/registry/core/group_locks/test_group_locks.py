@@ -8,15 +8,15 @@ from tests.registry.core.attachments.helpers import managed, report
 from tests.registry.core.failover import backup, restore
 from tests.registry.core.machine import Machine
 from volstore.registry.core.attachments.commands import FenceNode
-from volstore.registry.core.attachments.problems import fence_helps
 from volstore.registry.core.group_locks.commands import MOST_ON_NODE, DrawTicket, ReturnTicket
-from volstore.registry.core.group_locks.problems import LOCK_STUCK, obstacle
 from volstore.registry.core.lifecycle.commands import CancelVolumeOperation
 from volstore.registry.core.lifecycle.queue import operations
 from volstore.registry.core.lifecycle.rows import DELETE, DELETE_VOLUME, VolumeOperation
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.volumes.rows import Topology
+from volstore.registry.health.nodes.problems import fence_helps
+from volstore.registry.health.volumes.group_locks import LOCK_STUCK, obstacle
 
 MINUTE = 60 * 10**9
 

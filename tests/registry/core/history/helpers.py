@@ -1,7 +1,7 @@
 """Helpers that the tests of incidents share."""
 
 from tests.registry.core.standbys import KEY
-from volstore.registry.core.history.incidents import incidents_of
+from volstore.registry.health.incidents import incidents_of
 
 
 def told(machine):

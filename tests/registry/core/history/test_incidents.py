@@ -18,14 +18,15 @@ from volstore.registry.api import history
 from volstore.registry.core.attachments.commands import FenceNode
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import ReleaseClaim
-from volstore.registry.core.history import failures, incidents
-from volstore.registry.core.history.incidents import failovers_since
+from volstore.registry.core.history import failures
 from volstore.registry.core.history.reading import as_of
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.nodes.removal import RemoveLostNode
 from volstore.registry.core.standbys.commands import LeaveQueue, MoveVolume
 from volstore.registry.core.state import State
 from volstore.registry.core.volume_backups.commands import BackUpVolume
+from volstore.registry.health import incidents
+from volstore.registry.health.incidents import failovers_since
 from volstore.registry.server.leader.incident_log import log_incidents
 
 

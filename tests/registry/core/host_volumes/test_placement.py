@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.registry.core.machine import Machine, node
+from volstore.registry.api.host_volumes.placement import Search, constraint_flaw, meets, place
 from volstore.registry.core.host_volumes.commands import PutHostVolume
-from volstore.registry.core.host_volumes.placement import Search, constraint_flaw, meets, place
 from volstore.registry.core.host_volumes.rows import Constraint, HostVolume
 from volstore.registry.core.nodes.commands import ReportNode
 from volstore.registry.core.nodes.rows import ReportedNode, reported

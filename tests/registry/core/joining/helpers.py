@@ -2,7 +2,7 @@
 
 from tests.registry.core.acl.access import hashed
 from tests.registry.core.machine import node
-from volstore.registry.core.acl.policy import parse_policy
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.core.acl.rows import Caller
 from volstore.registry.core.joining.commands import JoinNode, ParsedPolicy
 from volstore.registry.core.nodes.commands import ReportNode

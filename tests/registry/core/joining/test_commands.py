@@ -5,8 +5,8 @@ import pytest
 from tests.registry.core.acl.access import DENIED, NOT_FOUND, do_as, hashed, prepared, refusal
 from tests.registry.core.joining.helpers import AS_NODE, AS_SERVER, OK, join, report
 from tests.registry.core.machine import SECOND
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.core.acl.commands import DeleteAclToken, OfferSession, PutAclPolicy
-from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.acl.rows import Caller
 from volstore.registry.core.joining.commands import JoinServer, PutJoinToken
 from volstore.registry.core.nodes.commands import DeleteNode

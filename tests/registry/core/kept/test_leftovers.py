@@ -23,10 +23,10 @@ from volstore.registry.core.lifecycle.commands import (
 from volstore.registry.core.lifecycle.guards import KNOWS_ROOTS
 from volstore.registry.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
-from volstore.registry.core.room import further_advice
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.registry.core.volumes.rows import MountOptions, Volume
+from volstore.registry.health.volumes.full_namespaces import further_advice
 
 DB = "default", "db"
 BY_LEVEL = pytest.mark.parametrize(("level", "status"), [(10, 409), (LEVEL, 200)])

@@ -9,6 +9,7 @@ from tests.registry.core.legacy.machine import Machine, machine_with_plugin
 from tests.registry.core.machine import allocation, controller, fingerprint, node, volume
 from tests.registry.core.store.filled import filled
 from tests.registry.core.store.helpers import begin_restore
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.core.acl.commands import (
     BootstrapAcl,
     OfferSession,
@@ -20,7 +21,6 @@ from volstore.registry.core.acl.commands import (
     RoleName,
 )
 from volstore.registry.core.acl.methods import PutAuthMethod, PutBindingRule
-from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.acl.rows import JobAcl, MethodConfig
 from volstore.registry.core.claims.allocation_commands import PutAllocations
 from volstore.registry.core.claims.commands import ClaimKey, ReleaseClaim, SweepClaimsOfGoneAllocations

@@ -2,15 +2,15 @@
 
 from tests.registry.core.replicas.cluster import KEY
 from tests.registry.core.replicas.saving import Saving
-from volstore.registry.core.lifecycle import problems
 from volstore.registry.core.volume_backups.commands import BackUpVolume
+from volstore.registry.health.volumes import operations
 
 
 def test_the_text_names_the_volume_once_and_the_operation_last():
     site = Saving()
     id = site.done(BackUpVolume(*KEY)).text.split()[-1]
-    for _ in range(problems.FAILURES):
+    for _ in range(operations.FAILURES):
         site.pass_(30)
         site.fail(id, "UNAVAILABLE")
-    (problem,) = problems.of_all(site.state)
+    (problem,) = operations.of_all(site.state)
     assert problem.text == f"the backup of volume v failed 3 times: no (operation {id})"

@@ -5,7 +5,6 @@ import pytest
 from tests.registry.core.lifecycle.fleet import Fleet
 from volstore.registry.api.lifecycle.operations import named_view
 from volstore.registry.api.lifecycle.work import assigned, result_of
-from volstore.registry.core.lifecycle import problems
 from volstore.registry.core.lifecycle.commands import (
     CancelVolumeOperation,
     DeleteVolume,
@@ -18,6 +17,7 @@ from volstore.registry.core.lifecycle.queue.kinds import KINDS, JobKind, NodeCho
 from volstore.registry.core.lifecycle.rows import DONE, JobOperation
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.volume_backups import jobs
+from volstore.registry.health.volumes import operations as problems
 
 
 @pytest.fixture

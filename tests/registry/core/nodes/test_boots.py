@@ -11,9 +11,9 @@ from volstore.registry.core.attachments.commands import FenceNode, ReportAttachm
 from volstore.registry.core.failover.host_commands import ReportAgent
 from volstore.registry.core.nodes import boots
 from volstore.registry.core.nodes.boots import MOST_OTHERS, IntroduceBoot, NoteRefusedBoot
-from volstore.registry.core.nodes.clones import UNNAMED, of_clones, why_refused
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.registry.core.restores.commands import BeginRestore, RestoreBackup, RestorePiece
+from volstore.registry.health.nodes.clones import UNNAMED, of_clones, why_refused
 
 HERE, THERE = "10.0.0.11", "10.0.0.13"
 DOWN = SetNodeStatus("n1", "down")

@@ -6,9 +6,9 @@ from tests.registry.core.acl.access import DENIED, NOT_FOUND, do_as, hashed, pre
 from tests.registry.core.failover import begun, fleet
 from tests.registry.core.joining.helpers import AS_NODE, OK, join, report
 from tests.registry.core.machine import SECOND
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.api.failover.work import fencing_view
 from volstore.registry.core.acl.commands import PutAclPolicy
-from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.acl.rows import Caller
 from volstore.registry.core.attachments.commands import FenceNode
 from volstore.registry.core.failover.commands import AssignCheckers

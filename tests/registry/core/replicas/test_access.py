@@ -8,12 +8,11 @@ from tests.registry.core.replicas.cluster import KEY, ask, create, held, hosts, 
 from tests.registry.core.replicas.troubles import taken_over
 from volstore.protocol import refusals
 from volstore.protocol.replicas import ALONE, DETACHED, DISK_FAILED, IN_STEP, PARTED, RESYNC, TAKE_OVER
+from volstore.registry.api.claims.reasons import reason_of_conflict
 from volstore.registry.api.events.summaries import change_words
 from volstore.registry.core.claims.commands import ClaimVolume, check_use
-from volstore.registry.core.claims.reasons import reason_of_conflict
 from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.failover import demand
-from volstore.registry.core.failover.problems import of_failover
 from volstore.registry.core.kept.commands import ForgetKept
 from volstore.registry.core.lifecycle.commands import DeleteVolume
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus, SweepNode, UpdateDrain
@@ -22,6 +21,7 @@ from volstore.registry.core.nodes.rows import Drain
 from volstore.registry.core.refused.commands import ReportRefusedUses
 from volstore.registry.core.refused.rows import RefusedUse
 from volstore.registry.core.standbys.commands import JoinQueue
+from volstore.registry.health.services.failover import of_failover
 from volstore.registry.server.leader.heartbeats import HeartbeatSettings
 
 

@@ -14,11 +14,11 @@ from volstore.protocol.copy_checks import BadArea
 from volstore.protocol.replicas import ALONE, DETACHED, IN_STEP, LET_GO, PARTED, RESYNC, TAKE_OVER, WENT_BACK
 from volstore.registry.core.attachments.commands import FenceNode
 from volstore.registry.core.nodes.commands import SetNodeStatus
-from volstore.registry.core.replicas import check_problems, problems
 from volstore.registry.core.replicas.check_rows import Check
 from volstore.registry.core.replicas.checks import CompareCopies, ReportChecks
 from volstore.registry.core.replicas.commands import AskAboutCopy, ReplaceCopy, UseCopy
 from volstore.registry.core.standbys.commands import JoinQueue
+from volstore.registry.health.replicas import check_problems, problems
 
 BAD = BadArea("/dev/mapper/a b", 131072, 65536)
 

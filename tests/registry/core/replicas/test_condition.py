@@ -17,7 +17,7 @@ from volstore.protocol.replicas import (
     WENT_BACK,
 )
 from volstore.registry.core.replicas.condition import conditions
-from volstore.registry.core.safety import has_two_copies
+from volstore.registry.health.safety import has_two_copies
 
 
 def shown(machine):

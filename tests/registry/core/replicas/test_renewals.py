@@ -41,10 +41,11 @@ from volstore.registry.core.failover.commands import PauseFailover
 from volstore.registry.core.kept.commands import ForgetKept
 from volstore.registry.core.lifecycle.commands import DeleteVolume
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
-from volstore.registry.core.replicas import access, doubt, epochs, problems, replacing
+from volstore.registry.core.replicas import access, doubt, epochs, replacing
 from volstore.registry.core.replicas.commands import RecallPair, ReplaceCopy, UseCopy
 from volstore.registry.core.replicas.reports import ReportPool
 from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery
+from volstore.registry.health.replicas import problems
 
 
 def pools(volume):

@@ -18,13 +18,13 @@ from tests.registry.core.replicas.cluster import (
     yields,
 )
 from volstore.protocol.replicas import DETACHED, LET_GO, PARTED, RESYNC, TAKE_OVER, WENT_BACK
-from volstore.registry.core.attachments.problems import fence_helps
 from volstore.registry.core.failover.commands import PauseFailover
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.replicas.condition import conditions
 from volstore.registry.core.replicas.demand import orders_for
 from volstore.registry.core.standbys.commands import JoinQueue
 from volstore.registry.core.store.levels import LEVEL
+from volstore.registry.health.nodes.problems import fence_helps
 
 
 def test_the_other_copy_goes_on_alone_first_and_ends_no_claim():

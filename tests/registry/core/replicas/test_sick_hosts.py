@@ -8,13 +8,14 @@ from tests.registry.core.replicas.troubles import stopped_without_disk
 from volstore.protocol.replicas import ALONE, DETACHED, RESETS, TAKE_OVER
 from volstore.registry.core.attachments.commands import FenceNode
 from volstore.registry.core.nodes.commands import SetNodeStatus
-from volstore.registry.core.replicas import demand, sick_hosts
-from volstore.registry.core.standbys import problems as services
+from volstore.registry.core.replicas import demand
 from volstore.registry.core.standbys.commands import JoinQueue, MoveVolume
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.usage.storage_board import Report
-from volstore.registry.core.usage.storages import Said, Storage
 from volstore.registry.core.wording import power_off_advice
+from volstore.registry.health.replicas import sick_hosts
+from volstore.registry.health.services import problems as services
+from volstore.registry.health.storage.storages import Said, Storage
 
 ADVICE = "switch that host off. If you can't switch it off, run `volstore node fence --force -- a`"
 

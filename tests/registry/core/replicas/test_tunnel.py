@@ -27,12 +27,12 @@ from volstore.protocol.service_events import UNWRITABLE_ATTRIBUTE
 from volstore.protocol.tunnel import BLOCKED, FAULT, copy_address
 from volstore.registry.core.cluster_commands import AdoptLevel
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
-from volstore.registry.core.replicas import problems, tunnel_problems
 from volstore.registry.core.replicas.commands import AskAboutCopy, RecallPair, ReplaceCopy, UseCopy
 from volstore.registry.core.replicas.tunnel import peers_of
 from volstore.registry.core.replicas.tunnel_moves import APART_SECONDS, BREAK_SECONDS, MoveIntoTunnel, next_move
 from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.store.levels import LEVEL
+from volstore.registry.health.replicas import problems, tunnel_problems
 
 INSIDE = {copy_address("a"), copy_address("b")}
 OBSTACLES = {

@@ -10,7 +10,6 @@ from volstore.registry.api.lifecycle.operations import named_view
 from volstore.registry.core.classes.commands import PutClass
 from volstore.registry.core.classes.rows import Schedule, VolumeClass
 from volstore.registry.core.failover.commands import PauseFailover
-from volstore.registry.core.failover.problems import of_failover
 from volstore.registry.core.kept.commands import EmptyBin, RestoreVolume, RevertVolume
 from volstore.registry.core.lifecycle.commands import CancelVolumeOperation, CreateVolumes, DeleteSnapshot, DeleteVolume
 from volstore.registry.core.lifecycle.rows import DELETE, DELETE_SNAPSHOT, VolumeOperation
@@ -20,6 +19,7 @@ from volstore.registry.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.registry.core.schedules.rows import OFF
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.volumes.rows import Volume
+from volstore.registry.health.services.failover import of_failover
 
 DB = "default", "db"
 SHORT, LONG = Schedule(60 * SECOND, 60 * SECOND), Schedule(60 * SECOND, 12 * HOUR * SECOND)

@@ -13,7 +13,6 @@ from tests.registry.core.machine import SECOND, Machine, fingerprint, node, put_
 from tests.registry.core.restores.helpers import FENCE, MOUNT, tell
 from tests.registry.core.store.helpers import begin_restore
 from tests.simulation.machine import RegistryFlavour
-from volstore.registry.core.attachments import problems
 from volstore.registry.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.registry.core.cluster_commands import AdvanceTime
 from volstore.registry.core.codec import decode
@@ -31,6 +30,7 @@ from volstore.registry.core.restores.commands import (
 )
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
+from volstore.registry.health.nodes import problems
 
 NO_CLOCK = -problems.MOUNT_SECONDS * SECOND
 """A date at which no mount counts as just begun."""

@@ -7,16 +7,15 @@ import pytest
 from tests.registry.core.acl.access import do_as, put_policy, put_token
 from tests.registry.core.machine import Machine, allocation, claim_volume, grant_token, volume
 from tests.registry.core.restores.helpers import backup_of, restore, stage
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.backup.preview import tried, unlike_the_backup
 from volstore.registry.core.acl.commands import DeleteAclPolicy, DeleteAclToken, PutAclPolicy, PutAclRole
 from volstore.registry.core.acl.methods import PutAuthMethod, PutBindingRule
-from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.acl.rows import Caller, MethodConfig
 from volstore.registry.core.claims.allocation_commands import PutAllocations
 from volstore.registry.core.claims.named import ClaimByName
 from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.failover.commands import PauseFailover
-from volstore.registry.core.failover.problems import of_failover
 from volstore.registry.core.kept import making_room
 from volstore.registry.core.kept.commands import RestoreVolume
 from volstore.registry.core.lifecycle.disks.lives import in_remade_namespace
@@ -26,6 +25,7 @@ from volstore.registry.core.restores import pause
 from volstore.registry.core.restores.commands import NoteRecovery, RestoreBackup
 from volstore.registry.core.store import tombstones
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
+from volstore.registry.health.services.failover import of_failover
 
 
 def registry(*volumes, **more):

@@ -20,10 +20,10 @@ from volstore.registry.core.lifecycle.commands import (
 )
 from volstore.registry.core.lifecycle.disks import lives
 from volstore.registry.core.store.levels import LEVEL
-from volstore.registry.core.usage.storages import takers
-from volstore.registry.core.volume_backups import notices
 from volstore.registry.core.volume_backups.commands import BackUpVolume, CreateFromBackup, DeleteBackups, RevertToBackup
 from volstore.registry.core.volumes.commands import DeregisterVolume
+from volstore.registry.health.backups import notices
+from volstore.registry.health.storage.storages import takers
 
 SHORT = {"backup_schedule": "every 1s, kept for 1s"}
 

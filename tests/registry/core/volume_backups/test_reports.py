@@ -14,7 +14,6 @@ from volstore.registry.core.lifecycle.commands import CreateVolumes, DeleteVolum
 from volstore.registry.core.lifecycle.rows import DONE, FAILED
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.restores.commands import NoteRecovery
-from volstore.registry.core.safety import has_recent_backup
 from volstore.registry.core.volume_backups import catalogue
 from volstore.registry.core.volume_backups.commands import (
     BackUpVolume,
@@ -27,6 +26,7 @@ from volstore.registry.core.volume_backups.commands import (
 )
 from volstore.registry.core.volume_backups.rows import full
 from volstore.registry.core.volumes.rows import Capability
+from volstore.registry.health.safety import has_recent_backup
 
 KEY = "default", "v"
 

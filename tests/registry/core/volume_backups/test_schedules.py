@@ -14,7 +14,7 @@ from volstore.registry.core.facts.commands import SetFacts
 from volstore.registry.core.kept.commands import RestoreVolume
 from volstore.registry.core.lifecycle.commands import CancelVolumeOperation, CreateVolumes, DeleteVolume
 from volstore.registry.core.nodes.commands import SetNodeStatus
-from volstore.registry.core.volume_backups import catalogue, problems, schedules, settings
+from volstore.registry.core.volume_backups import catalogue, schedules, settings
 from volstore.registry.core.volume_backups.commands import (
     BackUpVolume,
     CheckBackups,
@@ -24,6 +24,7 @@ from volstore.registry.core.volume_backups.commands import (
     YieldBackup,
 )
 from volstore.registry.core.volumes.rows import Capability, Volume
+from volstore.registry.health.backups import problems
 
 SECOND = 10**9
 MINUTE, DAY = 60 * SECOND, 86400 * SECOND

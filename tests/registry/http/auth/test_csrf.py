@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 
 from tests.registry.http.conftest import SETTINGS, Api, serve, volume
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.core.acl.commands import PutAclPolicy
-from volstore.registry.core.acl.policy import parse_policy
 
 Headers = dict[str, str]
 

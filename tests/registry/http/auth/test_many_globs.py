@@ -8,9 +8,9 @@ import pytest
 from tests.process.agents import until
 from tests.registry.api.events.listening import listen
 from tests.registry.http.guarded import EVERYWHERE, make_token, served, with_token
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.core.acl.commands import PutAclPolicy
 from volstore.registry.core.acl.globs import Globs
-from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.namespaces.commands import PutNamespace
 
 SECRET = "33333333-3333-3333-3333-333333333333"

@@ -12,13 +12,13 @@ import pytest
 
 from tests.registry.core.machine import Machine, allocation, grant_token, node, put_node
 from tests.registry.http.cluster_admin import ONE_NODE
+from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.api.joining import joining_routes
 from volstore.registry.api.notify import trial_route
 from volstore.registry.api.operator.cluster import metrics_route, monitor_route
 from volstore.registry.api.operator.endpoints import compact_route, gc_route, operator_routes
 from volstore.registry.api.routes import ROUTES
 from volstore.registry.core.acl.commands import PutAclPolicy
-from volstore.registry.core.acl.policy import parse_policy
 from volstore.registry.core.acl.tables import NODE_POLICY
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.namespaces.commands import PutNamespace

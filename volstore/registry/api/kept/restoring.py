@@ -12,7 +12,6 @@ from msgspec.structs import astuple, replace
 from volstore.protocol.refusals import VOLUME_EXISTS
 from volstore.protocol.volume_facts import FAILOVER
 from volstore.registry.api.common.views import View, encode
-from volstore.registry.api.kept.ways_back import can_swap, ways_back
 from volstore.registry.api.lifecycle import registering
 from volstore.registry.api.operator.cluster_admin import ClusterAdmin
 from volstore.registry.api.volumes.endpoints import MISSING_ID
@@ -34,6 +33,7 @@ from volstore.registry.core.volumes.commands import (
     RegisterVolumes,
 )
 from volstore.registry.core.volumes.rows import Volume, dates, given_empty, is_top_level, registered_modes
+from volstore.registry.health.volumes.ways_back import can_swap, ways_back
 from volstore.registry.http import toolkit as http
 
 EXTERNAL_ID = http.Parameter("external_id", "Which disk is meant, if several have had the volume's ID.")

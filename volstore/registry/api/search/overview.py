@@ -19,7 +19,6 @@ from volstore.registry.api.common.views import View
 from volstore.registry.api.replicas import ComparisonView, CopyView, comparison_of, copies_of
 from volstore.registry.api.volume_backups.views import VolumeBackupView, last_backup
 from volstore.registry.api.volumes.views import VolumeView, nobody, volume_view
-from volstore.registry.core.attachments.problems import is_lost, is_stuck
 from volstore.registry.core.attachments.rows import ATTACHING, Attachment, HostClaim
 from volstore.registry.core.claims.rows import WRITE, Claim
 from volstore.registry.core.facts.values import is_protected
@@ -29,7 +28,6 @@ from volstore.registry.core.nodes.declared import declared_on
 from volstore.registry.core.replicas import room
 from volstore.registry.core.replicas.condition import conditions
 from volstore.registry.core.replicas.cures import fence_frees
-from volstore.registry.core.replicas.problems import is_being_made
 from volstore.registry.core.state import State
 from volstore.registry.core.store.errors import ApiError
 from volstore.registry.core.usage.board import Board, Usage
@@ -38,6 +36,8 @@ from volstore.registry.core.volumes.census import Sorting
 from volstore.registry.core.volumes.queries import VolumeQuery
 from volstore.registry.core.volumes.rows import Key, Volume
 from volstore.registry.core.wording import absence, holder_words, host_name, users_behind
+from volstore.registry.health.nodes.problems import is_lost, is_stuck
+from volstore.registry.health.replicas.problems import is_being_made
 from volstore.registry.http import toolkit as http
 
 PAGE = 500

@@ -20,18 +20,18 @@ from volstore.registry.core.attachments.rows import (
 from volstore.registry.core.claims.holders import claims_of
 from volstore.registry.core.facts.values import advice
 from volstore.registry.core.host_volumes.rows import UNAVAILABLE, HostVolume
-from volstore.registry.core.lifecycle.problems import OPERATION_FAILS
 from volstore.registry.core.nodes.plugins import needs_no_nodes
 from volstore.registry.core.nodes.rows import Node, Plugin, reported
 from volstore.registry.core.problem import IN_TEXT, NOTICE, OF_HOST, PROBLEM, Problem, declare, label
 from volstore.registry.core.replicas.cures import fence_frees
 from volstore.registry.core.restores.restored import silence, unchecked, waits
-from volstore.registry.core.standbys.problems import is_being_stopped
 from volstore.registry.core.standbys.rows import WAITING
 from volstore.registry.core.standbys.states import desired_state
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Key, Volume
 from volstore.registry.core.wording import absence, for_people, node_name, obstacle_of
+from volstore.registry.health.services.problems import is_being_stopped
+from volstore.registry.health.volumes.operations import OPERATION_FAILS
 
 FAILURES = 3
 """After this many failures in a row, an attach or detach is reported as a problem."""

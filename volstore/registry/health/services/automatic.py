@@ -13,12 +13,12 @@ from volstore.registry.core.refused.waiting import could_mount, standing_by
 from volstore.registry.core.replicas.cures import lacks_a_copy
 from volstore.registry.core.standbys import inventories, queue
 from volstore.registry.core.standbys.one_writer import writing_nodes
-from volstore.registry.core.standbys.problems import HAND_OVER_SECONDS, NO_STANDBY, set_manual
 from volstore.registry.core.standbys.rows import HOLDING
 from volstore.registry.core.standbys.states import desired_state
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Key, Volume
 from volstore.registry.core.wording import holder_words, node_name, users_behind
+from volstore.registry.health.services.problems import HAND_OVER_SECONDS, NO_STANDBY, set_manual
 
 SEVERAL_WRITERS = declare("several-writers", PROBLEM, "Two hosts write an automatic volume.", IN_TEXT)
 _SWARM_TASK = re.compile(r".+\.\d+\.[a-z0-9]{25}")

@@ -14,7 +14,6 @@ from volstore.registry.core.failover.rules import is_automatic
 from volstore.registry.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.registry.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label, per_namespace
 from volstore.registry.core.replicas.cures import gathering, installing, lacks_a_copy
-from volstore.registry.core.replicas.sick_hosts import switching_off
 from volstore.registry.core.standbys import inventories, queue, sickness
 from volstore.registry.core.standbys.rows import (
     HOLDING,
@@ -42,6 +41,7 @@ from volstore.registry.core.wording import (
     power_off_advice,
     without_old_releases,
 )
+from volstore.registry.health.replicas.sick_hosts import switching_off
 
 SERVICE_DOWN = declare("service-down", PROBLEM, "A service should run, and doesn't work.", IN_TEXT)
 SERVICE_FAILING = declare("service-failing", PROBLEM, "A service fails repeatedly.", IN_TEXT)

@@ -13,13 +13,13 @@ from weakref import WeakKeyDictionary
 from volstore.registry.core.attachments.unreachable import PLACES, Place, Placed, place_of
 from volstore.registry.core.lifecycle import guards
 from volstore.registry.core.state import State
-from volstore.registry.core.usage import storages
 from volstore.registry.core.usage.storage_board import Contents, Items
-from volstore.registry.core.usage.storages import Storage, StorageKey, Taker
 from volstore.registry.core.volumes import census
 from volstore.registry.core.volumes.changed import Changed
 from volstore.registry.core.volumes.queries import VolumeQuery
 from volstore.registry.core.volumes.rows import Key, Volume
+from volstore.registry.health.storage import storages
+from volstore.registry.health.storage.storages import Storage, StorageKey, Taker
 
 _EMPTY = Contents({}, {})
 

@@ -17,7 +17,6 @@ from volstore.registry.core.problem import IN_TEXT, MOST_WORDED, NOTICE, PROBLEM
 from volstore.registry.core.schedules.rows import OFF
 from volstore.registry.core.schedules.running import NEWEST_KEPT
 from volstore.registry.core.state import State
-from volstore.registry.core.usage import ledgers, storages
 from volstore.registry.core.usage.storage_board import (
     FULL,
     GROUP_METADATA,
@@ -31,6 +30,7 @@ from volstore.registry.core.volume_backups import catalogue
 from volstore.registry.core.volumes import census
 from volstore.registry.core.volumes.rows import Volume
 from volstore.registry.core.wording import node_name
+from volstore.registry.health.storage import ledgers, storages
 
 STORAGE_NEARLY_FULL = declare("storage-nearly-full", NOTICE, "A storage is 80% full.", IN_TEXT, is_warning=True)
 STORAGE_FULL = declare("storage-full", PROBLEM, "A storage is 95% full.", IN_TEXT)

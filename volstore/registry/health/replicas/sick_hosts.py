@@ -12,9 +12,9 @@ from volstore.registry.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, de
 from volstore.registry.core.replicas import access
 from volstore.registry.core.replicas.rows import ReplicatedDisk
 from volstore.registry.core.state import State
-from volstore.registry.core.usage.storages import Storage
 from volstore.registry.core.volumes.rows import Volume
 from volstore.registry.core.wording import host_name, node_argument
+from volstore.registry.health.storage.storages import Storage
 
 SICK_HOLDER = declare("sick-holder", PROBLEM, "A host that doesn't work keeps replicated volumes.", IN_TEXT)
 NO_RESET = declare(

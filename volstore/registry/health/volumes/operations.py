@@ -16,8 +16,8 @@ from volstore.registry.core.lifecycle.rows import ASSIGNED, LEAKED, NEVER, SECON
 from volstore.registry.core.nodes.executors import executors
 from volstore.registry.core.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.registry.core.state import State
-from volstore.registry.core.volume_backups.problems import BACKUP_FAILS
 from volstore.registry.core.volumes.rows import Volume
+from volstore.registry.health.backups.problems import BACKUP_FAILS
 
 STORAGE_LEAKED = declare("storage-leaked", PROBLEM, "A failed operation may have left a disk behind.", IN_TEXT)
 OPERATION_FAILS = declare(

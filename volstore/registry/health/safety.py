@@ -7,20 +7,20 @@ so these rules may change without a feature level.
 from volstore.protocol.service_states import MAINTENANCE
 from volstore.protocol.volume_facts import NEVER_PAUSE
 from volstore.registry.core.failover import brakes
-from volstore.registry.core.failover.problems import would_be_fenced
 from volstore.registry.core.lifecycle.disks.lives import main_name
 from volstore.registry.core.replicas.condition import CURRENT, conditions
 from volstore.registry.core.standbys import inventories, queue
-from volstore.registry.core.standbys.problems import all_volumes, manual_volume
 from volstore.registry.core.standbys.rows import HOLDING, findings_of
 from volstore.registry.core.standbys.states import desired_state
 from volstore.registry.core.state import State
 from volstore.registry.core.volume_backups import catalogue
-from volstore.registry.core.volume_backups.problems import is_overdue
 from volstore.registry.core.volume_backups.rows import Plan, Repository, Saved
 from volstore.registry.core.volume_backups.settings import DAY, pause_of
 from volstore.registry.core.volumes.rows import Key, Volume
 from volstore.registry.core.wording import node_name
+from volstore.registry.health.backups.problems import is_overdue
+from volstore.registry.health.services.failover import would_be_fenced
+from volstore.registry.health.services.problems import all_volumes, manual_volume
 
 
 def has_two_copies(state: State, volume: Volume) -> bool:

@@ -1,0 +1,1 @@
+"""The problems of nodes, and of the plugins and mounts on them."""

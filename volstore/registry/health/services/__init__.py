@@ -1,0 +1,1 @@
+"""The problems of services and of their failover."""
