@@ -84,7 +84,7 @@ def edited(name, old="", new="CHANGED = 1\n"):
         ("volstore/registry/server/config/options.py", '"version": VERSION', '"release": VERSION'),
         ("volstore/registry/server/leader/duties.py", "    known: bool\n", "    known: int\n"),
         ("volstore/registry/http/server/registry.py", "    ttl: int\n", "    ttl: float\n"),
-        ("volstore/registry/api/operator/cluster_admin.py", "class PeerView:\n", "class PeerView:\n    mood: str\n"),
+        ("volstore/registry/health/servers/status.py", "class PeerView:\n", "class PeerView:\n    mood: str\n"),
     ],
     ids=lambda change: change[0],
 )

@@ -30,12 +30,13 @@ from volstore.cli import backups
 from volstore.cli.operator.health import _care, risk_of_restarting
 from volstore.cli.volumes import overview
 from volstore.client import SyncClient
-from volstore.registry.api.operator.cluster_admin import BackupSchedule, Past
+from volstore.registry.api.operator.cluster_admin import Past
 from volstore.registry.api.operator.endpoints import operator_routes
 from volstore.registry.api.routes import api_server
 from volstore.registry.backup.archive import BackupMeta, pack
 from volstore.registry.backup.sealed import BackupKeys
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
+from volstore.registry.health.servers.status import BackupSchedule
 from volstore.registry.http.server.settings import HttpSettings
 from volstore.registry.server.sample import sample_nodes
 

@@ -12,9 +12,9 @@ import pytest
 
 from tests.registry.backup.helpers import BEGAN, DAY, OWNER, backup
 from volstore.linux.mounts import mountinfo
-from volstore.registry.api.operator.cluster_admin import BackupSchedule
 from volstore.registry.backup import deposit
 from volstore.registry.backup.destinations import DestinationError
+from volstore.registry.health.servers.status import BackupSchedule
 from volstore.registry.server.leader import scheduled_backups
 from volstore.registry.server.leader.scheduled_backups import ScheduledBackups
 

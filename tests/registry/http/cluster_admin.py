@@ -4,8 +4,9 @@ import time
 from dataclasses import replace
 
 from tests.registry.http.registry import SERVER
-from volstore.registry.api.operator.cluster_admin import NewPeer, Past, PeerView, Reach, ServerStatus
+from volstore.registry.api.operator.cluster_admin import NewPeer, Past, Reach
 from volstore.registry.core.store.errors import ApiError
+from volstore.registry.health.servers.status import PeerView, ServerStatus
 from volstore.registry.http.server.registry import LeadershipMoved
 
 NODE = ServerStatus(

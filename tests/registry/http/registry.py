@@ -16,7 +16,8 @@ from volstore.registry.core.store.levels import LEVEL, KnownMember
 from volstore.registry.core.store.outcomes import Idempotency, Outcome, decode_outcome
 from volstore.registry.core.usage.board import Board
 from volstore.registry.core.usage.storage_board import StorageBoard
-from volstore.registry.http.server.registry import ClusterView, Contact, Heard, ServerView
+from volstore.registry.health.servers.status import ServerView
+from volstore.registry.http.server.registry import ClusterView, Contact, Heard
 from volstore.registry.http.watch.waiters import MAX_WAITERS, Watch
 from volstore.registry.server.config.options import VERSION
 from volstore.registry.server.leader.duties import Leading, hear

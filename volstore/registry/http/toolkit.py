@@ -10,6 +10,7 @@ a name within `volstore.registry.http` would change dozens of files. The imports
 - `auth` knows the caller and its rights, `watch` serves blocking queries, and `limits` shares the server's time.
 """
 
+from volstore.registry.health.servers.status import ServerView
 from volstore.registry.http.auth.audit import NOT_AUDITED, AuditedRequest, AuditEntry, AuditLog
 from volstore.registry.http.auth.authorize import NODE_WRITE_OR_SECRET, authorize
 from volstore.registry.http.auth.caller import Denied, HttpCaller, end_of, has_passed, hash_secret, permission_denied
@@ -102,7 +103,7 @@ from volstore.registry.http.server.commit import (
 from volstore.registry.http.server.conditions import IF
 from volstore.registry.http.server.declaration import Admin, AtOnce, Local, NotFound, Query, Read, Streaming, Write
 from volstore.registry.http.server.members import MemberUnreachable
-from volstore.registry.http.server.registry import ClusterView, Contact, Registry, ServerView, freshness
+from volstore.registry.http.server.registry import ClusterView, Contact, Registry, freshness
 from volstore.registry.http.server.request_metrics import BOUNDS, Histogram, RequestFigures
 from volstore.registry.http.server.router import Route, route_of, routes_of
 from volstore.registry.http.watch.waiters import (

@@ -8,7 +8,7 @@ from volstore.registry.core.failover.commands import ReportCheck
 from volstore.registry.core.failover.host_commands import RequestPowerOff
 from volstore.registry.core.failover.rows import grouped
 from volstore.registry.core.nodes.commands import SetNodeStatus
-from volstore.registry.http.server.registry import ServerView
+from volstore.registry.health.servers.status import ServerView
 from volstore.registry.server.leader.fencing import FencePlanner
 from volstore.registry.server.leader.heartbeats import Heartbeats, HeartbeatSettings
 from volstore.registry.server.leader.quorum import machine_of

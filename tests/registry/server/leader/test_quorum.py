@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.registry.core.failover import answer, begun, fleet
-from volstore.registry.http.server.registry import ServerView
+from volstore.registry.health.servers.status import ServerView
 from volstore.registry.server.leader.quorum import RecentAttempts, machine_of, quorum_brake
 
 
