@@ -45,7 +45,7 @@ def test_every_page_and_heading_that_the_product_names_exists():
     names = [name for name in tracked("volstore", "cluster", "deploy", "Makefile") if (ROOT / name).is_file()]
     sources = {name: (ROOT / name).read_text(encoding="utf-8", errors="replace") for name in names}
     named = {name: source for name, source in sources.items() if "docs/" in source}
-    assert "volstore/registry/api/operator/health.py" in named
+    assert "volstore/registry/health/servers/problems.py" in named
     assert [(name, place) for name, source in named.items() for place in missing_places(source)] == []
 
 

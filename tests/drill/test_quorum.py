@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from volstore.drill.scenario import too_few
-from volstore.registry.api.operator.health import LAG
+from volstore.registry.health.servers.problems import LAG
 
 
 def health(count: int = 3, **changed: dict[str, Any]) -> dict[str, Any]:

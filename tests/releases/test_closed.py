@@ -95,7 +95,7 @@ def test_a_change_to_what_servers_store_apply_or_send_needs_a_level(change):
 @pytest.mark.parametrize(
     "change",
     [
-        ("volstore/registry/api/health/checks.py",),
+        ("volstore/registry/health/checks.py",),
         ("volstore/registry/api/volumes/endpoints.py",),
         ("volstore/registry/health/storage/problems.py",),
         ("volstore/registry/http/server/server.py",),

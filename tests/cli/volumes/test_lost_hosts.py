@@ -19,7 +19,6 @@ from volstore.cli.nodes import replacement
 from volstore.protocol.phrases import STILL_ATTACHING
 from volstore.protocol.replicas import IN_STEP, PARTED, PROMOTE, RESYNC, TAKE_OVER
 from volstore.registry.api.operator.causes import causes_of
-from volstore.registry.api.operator.health import SERVER
 from volstore.registry.core.attachments.commands import FenceNode
 from volstore.registry.core.claims.commands import ClaimVolume
 from volstore.registry.core.claims.rows import WRITE
@@ -31,6 +30,7 @@ from volstore.registry.core.replicas.reports import ReportPool
 from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.standbys.commands import JoinQueue
 from volstore.registry.health.nodes.problems import of_mounts
+from volstore.registry.health.servers.problems import SERVER
 
 
 class Owner:

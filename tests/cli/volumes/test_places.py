@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from tests.problems import seen
 from tests.registry.http.conftest import quiet_log
-from volstore.registry.api.health import checks
 from volstore.registry.core.attachments import unreachable
 from volstore.registry.core.volumes.rows import Topology
+from volstore.registry.health import checks
 from volstore.registry.health.storage import problems
 
 __all__ = ["quiet_log"]

@@ -4,9 +4,9 @@ import pytest
 
 from tests.registry.api.operator.helpers import status
 from tests.registry.core.machine import Machine
-from volstore.registry.api.health.notifications import of_notifications
 from volstore.registry.core.notify.commands import SetReceivers
 from volstore.registry.core.notify.rows import Receivers
+from volstore.registry.health.servers.notifications import of_notifications
 
 PATH = "/v1/operator/notify"
 

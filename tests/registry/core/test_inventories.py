@@ -4,7 +4,7 @@ import pytest
 
 from tests.registry.core.machine import volume
 from tests.registry.core.standbys import KEY, finds, health, join, leave, running, states, takes, tell, with_inventories
-from tests.registry.core.wording import shown
+from tests.registry.health.wording import shown
 from volstore.protocol import service_events as events
 from volstore.protocol.service_states import MAINTENANCE
 from volstore.registry.core.attachments.commands import FenceNode

@@ -19,8 +19,6 @@ from tests.registry.core.machine import (
 )
 from tests.registry.core.replicas.cluster import host, hosts
 from volstore.protocol.plugin_properties import AGENT_PID
-from volstore.registry.api.health.dead_hosts import as_facts
-from volstore.registry.api.health.flapping import LOSSES, WINDOW_SECONDS, Flapping
 from volstore.registry.api.health.metrics import families
 from volstore.registry.api.health.report import MOST_SHOWN
 from volstore.registry.api.operator.causes import causes_of
@@ -29,6 +27,8 @@ from volstore.registry.core.attachments.rows import TargetState, UnexpectedMount
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.registry.health.nodes import problems as troubles
+from volstore.registry.health.nodes.dead_hosts import as_facts
+from volstore.registry.health.nodes.flapping import LOSSES, WINDOW_SECONDS, Flapping
 from volstore.registry.health.nodes.problems import fence_helps
 
 

@@ -11,9 +11,9 @@ from tests.registry.http.registry import SERVER, InProcessRegistry
 from volstore.metrics import Figures, families
 from volstore.registry.api.operator.cluster import metrics_route
 from volstore.registry.api.operator.endpoints import operator_routes
-from volstore.registry.api.operator.health import ClusterHealth, Report, judge
 from volstore.registry.api.routes import api_server
 from volstore.registry.backup.sealed import BackupKeys
+from volstore.registry.health.servers.problems import ClusterHealth, Report, judge
 from volstore.registry.health.servers.status import PeerView, ServerStatus, ServerView
 from volstore.registry.http.server.registry import ClusterView
 from volstore.registry.http.server.settings import HttpSettings

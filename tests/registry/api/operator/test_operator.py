@@ -12,7 +12,6 @@ from cluster.sealing import Keyring, key_id_of, key_name
 from tests.registry.api.operator.helpers import Node, serving
 from tests.registry.core.machine import grant_token, put_node
 from tests.registry.http.cluster_admin import NODE, cut_off
-from volstore.registry.api.health import checks
 from volstore.registry.api.operator.cluster_admin import NewPeer
 from volstore.registry.backup.archive import digest_header, pack, unpack
 from volstore.registry.backup.sealed import BackupKeys
@@ -20,6 +19,7 @@ from volstore.registry.core.cluster_commands import AdvanceTime
 from volstore.registry.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.registry.core.nodes.rows import Node as NodeRow
 from volstore.registry.core.problem import Problem
+from volstore.registry.health import checks
 from volstore.registry.health.nodes.problems import MOUNT_BROKEN, VOLUME_ABNORMAL
 
 NEW_PEER = {"Name": "s4", "Address": "127.0.0.1:4677", "Incarnation": "00ff"}

@@ -4,7 +4,6 @@ import pytest
 
 from tests.registry.core.machine import SECOND, Machine, controller, fingerprint, node, put_managed_node, volume
 from tests.registry.core.restores.helpers import backup_of, restore
-from volstore.registry.api.health.checks import Seen, of_cluster
 from volstore.registry.core.classes.commands import PutClass
 from volstore.registry.core.classes.rows import VolumeClass
 from volstore.registry.core.nodes.commands import DeleteNode, ReportNode
@@ -13,6 +12,7 @@ from volstore.registry.core.nodes.rows import reported, shows_controller
 from volstore.registry.core.usage.board import Board
 from volstore.registry.core.usage.storage_board import StorageBoard
 from volstore.registry.core.volumes.commands import DeregisterVolume
+from volstore.registry.health.checks import Seen, of_cluster
 from volstore.registry.server.leader import duties, timekeeping
 
 DAY = 86_400 * SECOND

@@ -16,7 +16,7 @@ from tests.registry.core.machine import SECOND, machine_with_plugin, volume
 from tests.registry.core.volume_backups import simulation as backups
 from tests.registry.http.registry import InProcessRegistry
 from volstore.registry.api.attachments import storage as storage_api
-from volstore.registry.api.health import catching_up, checks, metrics
+from volstore.registry.api.health import catching_up, metrics
 from volstore.registry.api.health.report import health_view
 from volstore.registry.core.attachments import unreachable
 from volstore.registry.core.namespaces.commands import DeleteNamespace, PutNamespace
@@ -29,6 +29,7 @@ from volstore.registry.core.volumes import census
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.registry.core.volumes.queries import VolumeQuery
 from volstore.registry.core.volumes.rows import Topology
+from volstore.registry.health import checks
 from volstore.registry.health.backups import backed_up, notices
 from volstore.registry.health.backups import problems as backup_problems
 from volstore.registry.health.safety import has_recent_backup

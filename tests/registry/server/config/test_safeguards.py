@@ -7,7 +7,7 @@ import pytest
 from tests.registry.server.config.helpers import configured
 from volstore.agent.settings import BY_NAME, TABLE
 from volstore.formats.toml import toml
-from volstore.registry.api.operator.safeguards import differences
+from volstore.registry.health.servers.safeguards import differences
 from volstore.registry.server.config.safeguards import HANDED_ON, NOT_HANDED_ON, SET_BY_SETUP, handover
 
 _UNLIKE_ANY_DEFAULT = {

@@ -11,13 +11,14 @@ from tests.registry.core.machine import fsm_at
 from tests.registry.http.routes import API
 from volstore.registry.api.attachments import storage, usage
 from volstore.registry.api.events import lines
-from volstore.registry.api.health import checks, metrics
+from volstore.registry.api.health import metrics
 from volstore.registry.core import codec
 from volstore.registry.core.cluster_commands import AdvanceTime
 from volstore.registry.core.schedules.commands import RunSchedules
 from volstore.registry.core.store.errors import ApiError
 from volstore.registry.core.store.outcomes import decode_outcome
 from volstore.registry.core.volume_backups.commands import RunBackups
+from volstore.registry.health import checks
 from volstore.registry.server.leader import duties, timekeeping
 from volstore.registry.server.leader.fencing import FencePlanner
 

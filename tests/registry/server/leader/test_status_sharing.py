@@ -5,7 +5,7 @@ import time
 import msgspec
 
 from tests.registry.api.operator.helpers import NAMES, server, status
-from volstore.registry.api.operator.health import judge
+from volstore.registry.health.servers.problems import judge
 from volstore.registry.health.servers.status import PeerView
 from volstore.registry.server.leader import usage_sharing
 from volstore.registry.server.leader.status_sharing import KEPT_SECONDS, STATUS, StatusBoard

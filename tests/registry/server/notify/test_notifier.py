@@ -11,12 +11,12 @@ from tests.registry.core.standbys import claim
 from tests.registry.http.registry import InProcessRegistry
 from volstore.protocol.crashes import CRASHED_AT
 from volstore.protocol.replicas import TAKE_OVER
-from volstore.registry.api.health.notifications import DELIVERY_FAILS, INHERITED
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.nodes.rows import reported
 from volstore.registry.core.notify.commands import SetReceivers
 from volstore.registry.core.notify.rows import WEBHOOK
 from volstore.registry.core.problem import Problem
+from volstore.registry.health.servers.notifications import DELIVERY_FAILS, INHERITED
 from volstore.registry.health.services.problems import SERVICE_FAILING
 from volstore.registry.server.notify import deciding, notifier
 

@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 
 from volstore.common.text import printable, shortened
-from volstore.registry.api.joining import RENEWAL_FAULT
 from volstore.registry.core.nodes.rows import ReportedNode
 from volstore.registry.core.problem import PROBLEM, Problem, declare
 from volstore.registry.core.state import State
@@ -14,6 +13,8 @@ NODE_CERTIFICATE = declare(
     "A node can't renew its certificate.",
     "Mend the cause before the certificate expires; the node agent keeps trying.",
 )
+RENEWAL_FAULT = "volstore.renewal_fault"
+"""A node agent reports in this attribute of its node why its certificate isn't renewed."""
 
 
 def renewal_problems(state: State) -> Iterator[Problem]:

@@ -350,7 +350,7 @@ class _Wording:
             return ""
         if (
             lost.cause == condition.HOST_DOWN
-        ):  # The host's cure comes first (volstore/registry/api/health/dead_hosts.py).
+        ):  # The host's cure comes first (volstore/registry/health/nodes/dead_hosts.py).
             return self._meanwhile(lost, good)
         is_certain = lost.cause in (condition.REMOVED, replicas.DISK_LOST)
         lead = ". To get a second copy again" if is_certain else ". If it is lost for good"

@@ -6,15 +6,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from volstore.registry.api.health import registry_backups
-from volstore.registry.api.health.early_mounts import of_early_mounts
-from volstore.registry.api.health.flapping import Flapping
-from volstore.registry.api.health.local_volumes import of_local_volumes
-from volstore.registry.api.health.lost_servers import of_lost_servers
-from volstore.registry.api.health.notifications import of_notifications
-from volstore.registry.api.health.server_hosts import with_too_few_servers
-from volstore.registry.api.health.versions import of_versions
-from volstore.registry.api.operator import health as servers
 from volstore.registry.core.nodes.own_disk import of_own_disks
 from volstore.registry.core.problem import KINDS, Problem
 from volstore.registry.core.replicas import room
@@ -29,12 +20,21 @@ from volstore.registry.health.nodes import problems as mounts
 from volstore.registry.health.nodes.certificates import renewal_problems
 from volstore.registry.health.nodes.clones import of_clones
 from volstore.registry.health.nodes.crashes import of_crashed_hosts
+from volstore.registry.health.nodes.early_mounts import of_early_mounts
+from volstore.registry.health.nodes.flapping import Flapping
+from volstore.registry.health.nodes.local_volumes import of_local_volumes
 from volstore.registry.health.replicas import check_problems, sick_hosts, tunnel_problems
 from volstore.registry.health.replicas import problems as copies
+from volstore.registry.health.servers import problems as servers
+from volstore.registry.health.servers import registry_backups
+from volstore.registry.health.servers.lost_servers import of_lost_servers
+from volstore.registry.health.servers.notifications import of_notifications
 from volstore.registry.health.servers.status import ServerStatus, ServerView
+from volstore.registry.health.servers.versions import of_versions
 from volstore.registry.health.services import automatic
 from volstore.registry.health.services import problems as services
 from volstore.registry.health.services.failover import of_failover
+from volstore.registry.health.services.server_hosts import with_too_few_servers
 from volstore.registry.health.storage import full_volumes
 from volstore.registry.health.storage.problems import of_storages, of_volumes_storage
 from volstore.registry.health.storage.storages import Storage, storages

@@ -16,17 +16,18 @@ from tests.registry.core.standbys import running
 from volstore.cli.operator import problems as printing
 from volstore.registry.api import services
 from volstore.registry.api.common.views import encode
-from volstore.registry.api.health import checks, dead_hosts
 from volstore.registry.api.health.report import health_view
-from volstore.registry.api.health.server_hosts import FEW_SERVERS
 from volstore.registry.api.nodes.views import why_down
-from volstore.registry.api.operator.health import NO_LEADER, SERVER
 from volstore.registry.core.attachments.commands import FenceNode
 from volstore.registry.core.failover.commands import SetFailover
 from volstore.registry.core.failover.host_commands import ReportAgent
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.problem import KINDS, Problem
 from volstore.registry.core.restores.commands import NoteRecovery
+from volstore.registry.health import checks
+from volstore.registry.health.nodes import dead_hosts
+from volstore.registry.health.servers.problems import NO_LEADER, SERVER
+from volstore.registry.health.services.server_hosts import FEW_SERVERS
 from volstore.registry.server.notify import notifier
 from volstore.registry.server.notify.deciding import News
 from volstore.registry.server.notify.messages import message_of

@@ -11,9 +11,7 @@ from tests.registry.core.machine import Machine, fingerprint, node, put_node, vo
 from tests.registry.core.standbys import KEY, running
 from tests.registry.core.volume_backups.saving_fleet import SavingFleet
 from volstore.registry.api.common.views import encode
-from volstore.registry.api.health.checks import of_cluster, of_volume, without_notices
 from volstore.registry.api.health.report import health_view
-from volstore.registry.api.operator.health import Report
 from volstore.registry.api.services import service_view
 from volstore.registry.core.attachments.commands import FenceNode
 from volstore.registry.core.claims.rows import READ, WRITE
@@ -23,6 +21,8 @@ from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.standbys.commands import JoinQueue
 from volstore.registry.core.usage.board import Usage
 from volstore.registry.core.volume_backups.commands import BackUpVolume
+from volstore.registry.health.checks import of_cluster, of_volume, without_notices
+from volstore.registry.health.servers.problems import Report
 
 
 def kinds(machine):

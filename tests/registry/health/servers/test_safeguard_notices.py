@@ -6,14 +6,14 @@ from tests.problems import seen
 from tests.registry.api.operator.helpers import status
 from tests.registry.core.machine import Machine, volume
 from tests.registry.core.volume_backups.saving_fleet import SavingFleet
-from volstore.registry.api.health import checks
-from volstore.registry.api.operator.health import Report
 from volstore.registry.core.attachments.commands import ReportAttachments
 from volstore.registry.core.facts.commands import SetFacts
 from volstore.registry.core.failover.commands import PauseFailover
 from volstore.registry.core.notify.commands import SetReceivers
 from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.standbys.commands import JoinQueue
+from volstore.registry.health import checks
+from volstore.registry.health.servers.problems import Report
 from volstore.registry.health.servers.status import BackupSchedule
 
 

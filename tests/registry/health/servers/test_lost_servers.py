@@ -5,10 +5,11 @@ from dataclasses import replace
 from tests.problems import seen
 from tests.registry.core.replicas import troubles
 from tests.registry.http.cluster_admin import ONE_NODE
-from volstore.registry.api.health import checks, dead_hosts
-from volstore.registry.api.health.lost_servers import LOST_SERVERS
 from volstore.registry.core.joining.commands import JoinServer
 from volstore.registry.core.restores.commands import NoteRecovery
+from volstore.registry.health import checks
+from volstore.registry.health.nodes import dead_hosts
+from volstore.registry.health.servers.lost_servers import LOST_SERVERS
 
 ASKED = ONE_NODE.status()
 

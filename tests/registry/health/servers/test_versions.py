@@ -6,11 +6,11 @@ from msgspec.structs import replace
 
 from tests.registry.core.replicas.cluster import KEY, held, host
 from tests.registry.http.cluster_admin import NODE
-from volstore.registry.api.health.versions import of_versions
-from volstore.registry.api.operator.health import Report, judge
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.standbys.inventories import ReportFindings
 from volstore.registry.core.standbys.rows import Findings, Inventory
+from volstore.registry.health.servers.problems import Report, judge
+from volstore.registry.health.servers.versions import of_versions
 
 
 def runs(machine, name, agent, plugin, provider="replicated.csi.volstore"):

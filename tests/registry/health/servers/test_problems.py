@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.registry.api.operator.helpers import NAMES, PEERS, judged, server, status
-from volstore.registry.api.operator.health import ClusterHealth
+from volstore.registry.health.servers.problems import ClusterHealth
 from volstore.registry.health.servers.status import PeerView, ServerStatus
 
 ROOM = ". Make room, but delete no file in the server's data directory"

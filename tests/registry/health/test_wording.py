@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from tests.registry.core.attachments.helpers import call, fleet, given_up, managed, release, take, the
 from tests.registry.core.machine import drain_node, volume
-from tests.registry.core.wording import claim, holding, shown
+from tests.registry.health.wording import claim, holding, shown
 from volstore.registry.core.attachments.commands import FenceNode
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.registry.core.volumes.commands import DeregisterVolume

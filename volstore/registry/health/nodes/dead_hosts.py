@@ -9,8 +9,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from volstore.common.text import command_line
-from volstore.registry.api.health.server_hosts import FEW_SERVERS
-from volstore.registry.api.operator.health import NO_LEADER, SERVER, silent_server
 from volstore.registry.core.problem import KINDS, Problem
 from volstore.registry.core.restores.restored import unchecked
 from volstore.registry.core.standbys.rows import HOLDING
@@ -24,7 +22,9 @@ from volstore.registry.health.nodes.problems import (
     fence_helps,
     is_lost,
 )
+from volstore.registry.health.servers.problems import NO_LEADER, SERVER, silent_server
 from volstore.registry.health.services.problems import NO_STANDBY
+from volstore.registry.health.services.server_hosts import FEW_SERVERS
 
 _MOST_REPLACED = 3
 """If more hosts than this are down, each host's cure names only that host."""

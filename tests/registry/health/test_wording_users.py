@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.registry.core.attachments.helpers import release
-from tests.registry.core.wording import claim, holding, shown
+from tests.registry.health.wording import claim, holding, shown
 from volstore.protocol.volume_users import USED_BY, User, count_users, reported_users
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.nodes.commands import SetNodeStatus
