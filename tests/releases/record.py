@@ -115,7 +115,7 @@ def pack_stores(tree, folder, expected, archive):
 
 
 def record_histories(tree, folder, target):
-    tests = ["tests/registry/core"]
+    tests = [name for name in ("tests/registry/core", "tests/registry/health") if (tree / name).exists()]
     trees.inside(tree, tree, "histories", folder / "all", *tests, "-k", "not laws and not fuzz", timeout=3600)
     (target / "histories.xz").write_bytes(lzma.compress((folder / "all").read_bytes()))
 

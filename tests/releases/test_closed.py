@@ -180,9 +180,7 @@ def sources(*folders):
 
 
 def test_the_rule_knows_every_message_that_a_server_decodes():
-    server = sources(
-        "volstore/registry/server", "volstore/registry/api", "volstore/registry/http", "volstore/registry/backup"
-    )
+    server = sources(*(f"volstore/registry/{folder}" for folder in ("server", "api", "http", "health", "backup")))
     found = {name: count for name, text in server if (count := len(re.findall(r"msgpack\.[dD]ecode", text)))}
     known = {f"{module.__name__.replace('.', '/')}.py": len(each) for module, each in closed.DECODERS.items()}
     assert found == known, "add the new decoder to DECODERS in tests/releases/closed.py"

@@ -61,13 +61,7 @@ _FORBIDDEN_CALLS = {
 
 def test_the_servers_unit_allows_the_system_calls_that_the_server_makes() -> None:
     """Otherwise they fail only where the unit runs the server."""
-    packages = (
-        "cluster",
-        "volstore/registry/server",
-        "volstore/registry/api",
-        "volstore/registry/http",
-        "volstore/registry/backup",
-    )
+    packages = ("cluster", "volstore/registry")
     sources = "".join(file.read_text() for package in packages for file in (DEPLOY.parent / package).rglob("*.py"))
     unit = (DEPLOY / "systemd/volstore.service").read_text()
     after = unit.rpartition("SystemCallFilter=~")[2]

@@ -26,7 +26,7 @@ WORDING = [
 """These modules of the core word parts of other modules' problems."""
 FILES = [
     path
-    for area in ("core", "api")
+    for area in ("core", "health", "api")
     for path in sorted((SOURCE / area).rglob("*.py"))
     if "= declare(" in path.read_text()
 ]

@@ -75,10 +75,9 @@ def test_no_kind_adds_a_cure_to_that_of_its_dead_host(read, kind):
 
 def test_no_check_words_a_cure_for_a_dead_host():
     """Only a scheduler's node, which can't be replaced, keeps the advice of its check."""
-    source, found = Path(checks.__file__).parents[2], set()
-    for path in (path for area in ("core", "api") for path in (source / area).rglob("*.py")):
-        # The refusals of a join aren't problems, although their file declares a kind too.
-        if "= declare(" in (code := path.read_text()) and path != source / "api/joining.py":
+    found = set()
+    for path in Path(checks.__file__).parents[1].rglob("*.py"):
+        if "= declare(" in (code := path.read_text()):
             assert "fence_advice" not in code, path
             texts = (node.value for node in ast.walk(ast.parse(code)) if isinstance(node, ast.Constant))
             found |= {text for text in texts if isinstance(text, str) and ABOUT_HOSTS.search(text)}
