@@ -1,5 +1,6 @@
 """The shipped units of systemd are valid, and give each program only the rights that it needs."""
 
+import ast
 import re
 import shutil
 import subprocess
@@ -7,10 +8,13 @@ from pathlib import Path
 
 import pytest
 
+from volstore import shipped
 from volstore.common.host_paths import DEFAULT_SOCKET
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 UNITS = sorted((DEPLOY / "systemd").iterdir())
+_INSTALLED = r"Exec[A-Z]\w+=|#!/|RUN\+?="
+"""A unit, a script and a rule of udev have one of these."""
 
 
 @pytest.mark.parametrize("path", UNITS, ids=lambda path: path.name)
@@ -31,6 +35,21 @@ def test_systemd_takes_every_unit(path: Path, tmp_path: Path) -> None:
     ours = [line for line in verified.stderr.splitlines() if "volstore" in line]
     assert ours == []
     assert verified.returncode == 0, verified.stderr
+
+
+def test_nothing_that_is_installed_names_a_python_module() -> None:
+    """Such a file outlasts its release, and the module could never move. The code writes further units, drop-ins and
+    scripts, so its texts count too. Only a drill's files are exempt, because they end with the drill."""
+    texts = [file.text for file in shipped.files()]
+    texts += [script.read_text() for script in (DEPLOY / "packages/debian").iterdir()]
+    source = DEPLOY.parent / "volstore"
+    for file in set(source.rglob("*.py")) - set(source.glob("drill/**/*.py")):
+        if re.search(_INSTALLED, code := file.read_text()):
+            written = (node for node in ast.walk(ast.parse(code)) if isinstance(node, ast.Constant | ast.JoinedStr))
+            texts += [text for text in map(ast.unparse, written) if re.search(_INSTALLED, text)]
+    assert {
+        text for text in texts if re.search(r"bin/python |sys\.executable|-\w*m (volstore|cluster)\b", text)
+    } == set()
 
 
 def test_a_copy_of_the_folder_has_every_unit_that_its_units_want(tmp_path: Path) -> None:

@@ -1,7 +1,7 @@
 """Says which commands the help teaches, and which other words the command line understands.
 
 Each job has one name, which the help and the manual use. A job has a second name only if Nomad or Docker has that name,
-or if an installed helper calls it. The keys of the tables are the words that follow `volstore`.
+or if an installed unit or helper calls it. The keys of the tables are the words that follow `volstore`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -86,6 +86,7 @@ SECOND_NAMES = {
     "node umount-helper": "unmount",
     "operator raft remove-peer": "server remove",
     "operator snapshot": "operator backup",
+    "plugin reset-on-failure": "setup node",
 }
 """These commands do the job of another command, which the help teaches. No list of commands and no completion has
 them, and their own help names that other command."""

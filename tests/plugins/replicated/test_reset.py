@@ -1,6 +1,9 @@
 """When a host's disk counts as failed. Only the guests of tests/machines run the rest of the program."""
 
 import itertools
+import re
+import subprocess
+import sys
 from concurrent.futures import Future
 from pathlib import Path
 
@@ -10,6 +13,7 @@ from volstore.linux.mounts import mountinfo
 from volstore.plugins.replicated import reset, stalls
 
 SLOW, NEVER = stalls.LEAST_TICKS, None
+UNIT = (Path(reset.__file__).parent / "units/volstore-reset.service").read_text()
 WRITES = "disk sda had stopped ending writes"
 
 
@@ -88,11 +92,34 @@ def test_the_watchdog_of_a_killed_older_process_is_taken_back_unless_the_owner_h
 
 
 def test_a_stop_spares_the_commands_that_undo_the_changes():
-    assert "\nKillMode=mixed\n" in (Path(reset.__file__).parent / "units/volstore-reset.service").read_text()
+    assert "\nKillMode=mixed\n" in UNIT
 
 
-def test_the_program_runs_only_as_its_unit(monkeypatch):
-    monkeypatch.delenv("RUNTIME_DIRECTORY", raising=False)
-    monkeypatch.setattr(reset, "_open_probe", lambda table: pytest.fail("it went on"))
-    with pytest.raises(SystemExit, match="runs only as"):
-        reset.main()
+def test_the_units_command_reaches_the_program_which_runs_only_as_that_unit():
+    (words,) = re.findall(r"^ExecStart=\S+/bin/volstore (.+)$", UNIT, re.MULTILINE)
+    ended = subprocess.run([sys.executable, "-m", "volstore", *words.split()], env={}, capture_output=True, text=True)
+    assert (ended.returncode, "runs only as volstore-reset.service" in ended.stderr) == (1, True)
+
+
+_WITH_A_FAILING_DISK = """
+import os, pathlib, sys
+from volstore.plugins.replicated import reset
+
+def lock_memory():
+    sys.addaudithook(lambda event, about: event == "import" and print("imports", about[0]))
+    reset.os.preadv = lambda *arguments: os.close(-1)
+
+folder = pathlib.Path(os.environ["RUNTIME_DIRECTORY"])
+reset.PROBE, reset.RESET_RECORD, reset.DISK_TROUBLE, reset._DRBD = (folder / name for name in "abcd")
+reset.has_own_kernel, reset._changes, reset._device_of = lambda: True, lambda table: [], lambda mount: None
+reset._reset, reset.syscalls.lock_memory, reset.time.sleep = print, lock_memory, lambda seconds: os.sched_yield()
+reset.stalls.LEAST_TICKS = sys.maxsize
+reset.main()
+"""
+
+
+def test_the_program_loads_no_module_once_it_watches(tmp_path):
+    """A lazy import, also in Python's own library, would wait for the failed disk for ever."""
+    command, variables = [sys.executable, "-c", _WITH_A_FAILING_DISK], {"RUNTIME_DIRECTORY": tmp_path}
+    printed = subprocess.check_output(command, env=variables, text=True, timeout=60)
+    assert printed == "its disk had failed: [Errno 9] Bad file descriptor\n"
