@@ -4,7 +4,7 @@ A kept volume is no longer registered, but its disk still exists. Without these 
 and block its name, and nobody could see or remove it. A revert is here because it puts the former disk into the bin.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace as replaced
 from functools import cache
 from operator import attrgetter
@@ -74,7 +74,7 @@ class KeptVolumeView(View):
     in_bin: bool
     keep_deleted: str
     lost: bool
-    meta: dict[str, str] | UnsetType
+    meta: Mapping[str, str] | UnsetType
     modify_index: int
     namespace: str
     operation_id: str
@@ -159,7 +159,7 @@ async def _completed(call: http.Call, command: kept_commands.DeletingKept) -> ke
     row = kept_commands.meant_by(state, command)
     if not isinstance(row, KeptVolume) or deleting.in_use(state, row.volume) or bin.destruction_of(state, *row.disk):
         return command
-    volume = replace(row.volume, secrets=row.volume.secrets | row.secrets | command.secrets)
+    volume = replace(row.volume, secrets={**row.volume.secrets, **row.secrets, **command.secrets})
     return replace(
         command,
         external_id=volume.external_id,

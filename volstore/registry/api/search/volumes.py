@@ -254,7 +254,7 @@ class FoundVolumeView(View):
     external_id: str
     held_on: list[HolderView] | None
     id: str
-    meta: dict[str, str]
+    meta: Mapping[str, str]
     modify_index: int
     modify_time: int
     name: str

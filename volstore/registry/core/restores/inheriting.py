@@ -5,6 +5,8 @@ and the backup is all that is left of it. Where both know a disk, a name or a no
 inherited may be outdated, so the hosts must report before it is relied on (restored.py).
 """
 
+from collections.abc import Mapping
+
 from msgspec.structs import replace
 
 from volstore.registry.core.attachments import fences, operations
@@ -190,7 +192,7 @@ def late_claims(state: State, theirs: State, known: set[str]) -> None:
             release_node(state, node_id)
 
 
-def _named(claims: dict[str, Claim]) -> dict[str, Claim]:
+def _named(claims: Mapping[str, Claim]) -> Mapping[str, Claim]:
     return {id: claim for id, claim in claims.items() if claim.holder} or NOTHING
 
 
