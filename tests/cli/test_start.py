@@ -43,7 +43,7 @@ def imported_by(line):
 
 @pytest.mark.parametrize(("line", "most"), [("--help", 30), ("status", 45), ("volume list", 45)])
 async def test_a_common_command_imports_no_slow_library_and_few_of_our_modules(line, most, registries, monkeypatch):
-    """To mend a failure, import the new module inside the function that needs it."""
+    """To mend a failure, import the new module with `lazy import`."""
     _, url = await registries()
     monkeypatch.setenv("VOLSTORE_ADDR", url)
     modules = await asyncio.to_thread(imported_by, line)

@@ -72,7 +72,6 @@ class Size(click.ParamType[int]):
     name = "size"
 
     def convert(self, value: Any, parameter: click.Parameter | None, ctx: click.Context | None) -> int:
-
         try:
             size = parse_size(str(value)) or self.fail("a size is more than 0", parameter, ctx)
         except ValueError as error:
@@ -315,7 +314,6 @@ class Commands(SingleDash, click.Group):
     def _nearest(self, ctx: click.Context, word: str) -> str:
         """Find the command whose name is most like `word`, or return "". The daily commands of subgroups count too,
         because people leave out the group, as in `volstore snapshot`."""
-
         own_screen = FIRST_SCREENS.get(_words(ctx), FirstScreen((), {}))
         known = {name.split()[-1]: name for names in own_screen.titles.values() for name in names}
         for typed in ("inspect", *(key.rpartition(" ")[2] for key in SAME_AS)):

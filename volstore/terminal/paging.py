@@ -69,7 +69,6 @@ NOT_PAGED = Paging()
 
 
 def _matching(expression: str, items: list[dict[str, Any]]) -> list[dict[str, Any]]:
-
     shape = Record({name: (DYNAMIC, methodcaller("get", name, "")) for item in items for name in item}, "item")
     try:
         return list(filter(compile_filter(expression, shape).begin(), items))

@@ -55,7 +55,6 @@ def progress(what: str, total: int | None = None) -> Iterator[Callable[[Callable
 def spinner() -> Iterator[Callable[[str], None]]:
     """Show a line with the elapsed time on stderr while the block runs. The block gets a callback that sets the line's
     text."""
-
     columns = (SpinnerColumn(), TimeElapsedColumn(), TextColumn("{task.description}", markup=False))
     with Progress(*columns, console=Console(stderr=True), transient=True) as shown:
         task = shown.add_task("", total=None)

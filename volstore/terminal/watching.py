@@ -49,7 +49,6 @@ class Surface(Protocol):
     """The place where a watch shows the command's output, and messages about the connection."""
 
     def draw(self, text: str, complaints: str) -> None: ...
-
     def say(self, text: str) -> None: ...
 
 
