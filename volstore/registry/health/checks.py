@@ -25,7 +25,7 @@ from volstore.registry.health.nodes.flapping import Flapping
 from volstore.registry.health.nodes.local_volumes import of_local_volumes
 from volstore.registry.health.replicas import check_problems, sick_hosts, tunnel_problems
 from volstore.registry.health.replicas import problems as copies
-from volstore.registry.health.servers import problems as servers
+from volstore.registry.health.servers import problems as server_problems
 from volstore.registry.health.servers import registry_backups
 from volstore.registry.health.servers.lost_servers import of_lost_servers
 from volstore.registry.health.servers.notifications import of_notifications
@@ -54,7 +54,7 @@ class Seen:
     flapping: Flapping = field(default_factory=Flapping)
     asked: ServerStatus | None = None
     """This server's status. It is None, and there are no `reports`, if the question is about one volume."""
-    reports: Sequence[servers.Report] = ()
+    reports: Sequence[server_problems.Report] = ()
     may_read: Callable[[str], bool] = lambda namespace: True
     """Whether the reader may read the volumes of a namespace."""
     members: Sequence[ServerView] = ()
@@ -98,7 +98,7 @@ def _key(volume: Volume) -> Key:
 
 
 CHECKS = [
-    Check(lambda seen: servers.judge(seen.asked, seen.reports).problems if seen.asked else ()),
+    Check(lambda seen: server_problems.judge(seen.asked, seen.reports).problems if seen.asked else ()),
     Check(lambda seen: of_lost_servers(seen.state, seen.asked), _of_no_volume),
     Check(lambda seen: of_clones(seen.state, seen.now), _of_no_volume),
     Check(lambda seen: writers.of_disks(seen.state), lambda seen, volume: writers.of_volume(seen.state, volume)),
