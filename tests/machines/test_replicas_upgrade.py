@@ -10,7 +10,7 @@ from tests.machines.cluster import Cluster
 from tests.machines.lab import Lab, at_once
 from tests.machines.replicas import PATH, VOLUME, Replicas
 from tests.machines.test_replicas_room import taken
-from tests.process.builds import PREVIOUS_RELEASE
+from tests.process.builds import BEFORE_0_8, PREVIOUS_RELEASE
 from tests.releases.trees import check_out
 
 _SWITCH = "sed -i '1c {}' /opt/volstore/lib/*/site-packages/lab.pth; sync"
@@ -86,13 +86,22 @@ def upgrade_server(cluster):
     cluster.start_server()
 
 
-def upgrade_all_at_once(replicas, hosts):
-    """The way that docs/reference/releases.md gives for skipping a release."""
+def install_while_stopped(replicas, hosts):
+    """The way that docs/reference/releases.md gives for skipping a release, up to the start of the node agents."""
     for host in hosts:
         replicas.on(host, "systemctl stop volstore-node")
     upgrade_server(replicas.cluster)
-    script = f"{_SWITCH.format('/opt/source')}; volstore setup restart; systemctl start volstore-node"
+    script = f"{_SWITCH.format('/opt/source')}; volstore setup restart"
     at_once(*(partial(replicas.on, host, script) for host in hosts))
+
+
+def start_node_agents(replicas, hosts):
+    at_once(*(partial(replicas.on, host, "systemctl start volstore-node") for host in hosts))
+
+
+def upgrade_all_at_once(replicas, hosts):
+    install_while_stopped(replicas, hosts)
+    start_node_agents(replicas, hosts)
     is_in_tunnel(replicas, hosts[0])
 
 
@@ -121,7 +130,6 @@ def test_the_writer_outlasts_each_upgrade_and_fails_over_between_the_releases(gu
         for _ in hosts:
             fails_over(replicas)
         run = replicas.writes(holder)
-        assert f"{other.name} has no tunnel. Upgrade" in replicas.problems()
         upgrade(replicas, other)
         is_in_tunnel(replicas, holder)
         assert (replicas.settle(), replicas.writes(holder)) == (hosts, run)
@@ -131,13 +139,12 @@ def test_the_writer_outlasts_each_upgrade_and_fails_over_between_the_releases(gu
 
 
 def test_volumes_wait_for_the_firewalls_rule_and_then_move_into_the_tunnel_unnoticed(guest_image, tmp_path):
-    with running_release(PREVIOUS_RELEASE, guest_image, tmp_path, with_firewall=True) as replicas:
+    with running_release(BEFORE_0_8, guest_image, tmp_path, with_firewall=True) as replicas:
         holder, _ = hosts = replicas.settle()
         second = replicas.create("second", hosts)
         run, before = replicas.writes(holder), [replicas.whole_resyncs(host) for host in hosts]
-        upgrade_server(replicas.cluster)
-        for host in hosts:
-            upgrade(replicas, host)
+        install_while_stopped(replicas, hosts)
+        start_node_agents(replicas, hosts)
         replicas.until(lambda: "no connection reaches a and b" in replicas.problems(), "health names the firewall")
         assert (replicas.settle(), replicas.writes(holder)) == (hosts, run)
         with wire.captured(replicas.lab) as capture:
@@ -166,11 +173,11 @@ def test_volumes_wait_for_the_firewalls_rule_and_then_move_into_the_tunnel_unnot
 
 
 def test_a_move_into_the_tunnel_outlasts_a_power_cut_and_works_inside_the_owners_wireguard(guest_image, tmp_path):
-    with running_release(PREVIOUS_RELEASE, guest_image, tmp_path, with_vpn=True) as replicas:
-        holder, other = replicas.settle()
-        upgrade_server(replicas.cluster)
-        upgrade(replicas, other)
-        replicas.on(holder, f"{_SWITCH.format('/opt/source')}; systemctl restart --no-block volstore-node")
+    with running_release(BEFORE_0_8, guest_image, tmp_path, with_vpn=True) as replicas:
+        holder, other = hosts = replicas.settle()
+        install_while_stopped(replicas, hosts)
+        start_node_agents(replicas, [other])
+        replicas.on(holder, "systemctl start --no-block volstore-node")
         log = replicas.cluster.folder / "volstore.log"
         replicas.until(lambda: "copies_move_into_tunnel" in log.read_text(), "the move begins")
         holder.boot()

@@ -45,6 +45,8 @@ PEERS = [one.commit for one in RELEASES if one.commit in OLDER_RELEASES and one.
 """The older releases that may run beside this tree."""
 TOO_OLD = [one.commit for one in RELEASES if one.level < FLOOR]
 """The releases of which only the data must still open."""
+BEFORE_0_8 = "8597ea1c"
+"""The last release that left unchecked services, copies outside the tunnel, and unencrypted uploads of backups."""
 OF_THIS_LEVEL = [one.commit for one in RELEASES if one.commit in OLDER_RELEASES and one.level == LEVEL]
 """The older releases to which an owner can go back from this tree."""
 OPEN_LEVEL = max(LEVEL, RELEASES[-1].level + 1)

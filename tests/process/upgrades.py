@@ -39,3 +39,12 @@ async def started(session: aiohttp.ClientSession, nodes: list[Agent], node: Agen
     node.tree = tree
     await asyncio.to_thread(node.start)  # The first start of a build waits for its imports. The writers must go on.
     await formed(session, nodes)
+
+
+async def stop_all_and_start(session, servers, tree):
+    for server in servers:
+        assert await asyncio.to_thread(server.stop) == 0
+    for server in servers:
+        server.tree = tree
+        server.start()
+    await formed(session, servers)

@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from tests.process.builds import PREVIOUS_RELEASE, release
+from tests.process.builds import BEFORE_0_8, release
 from tests.real_hosts.lab import until
 from tests.real_hosts.project import install_compose
 
@@ -77,11 +77,11 @@ class Service:
         assert done.returncode, done.stdout
         return done.stdout
 
-    def install_with_last_release(self, command):
-        """The units then run today's code, as after an upgrade."""
-        if not (self.lab.shared / "release").exists():
-            shutil.copytree(release(PREVIOUS_RELEASE), self.lab.shared / "release", symlinks=True)
-        typed = f"PYTHONPATH=/srv/shared/release volstore service install {self.name} {self.path} -- {command}"
+    def install_unchecked(self, command):
+        """Release 0.7.1 installs what `install` refuses today. The units run today's code, as after an upgrade."""
+        if not (self.lab.shared / "unchecked").exists():
+            shutil.copytree(release(BEFORE_0_8), self.lab.shared / "unchecked", symlinks=True)
+        typed = f"PYTHONPATH=/srv/shared/unchecked volstore service install {self.name} {self.path} -- {command}"
         for host in self.hosts:
             self.type(host, typed)
 

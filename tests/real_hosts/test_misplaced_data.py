@@ -121,7 +121,7 @@ def test_a_program_that_names_its_folder_after_the_host_finds_it_again(service, 
 
 def test_an_earlier_service_on_the_hosts_network_keeps_its_host_name(hosts, service):
     run = f"docker run --name db --network host -v {service.path}:/data"
-    service.install_with_last_release(f"{run} broker")
+    service.install_unchecked(f"{run} broker")
     until(lambda: service.starts("a"), "the service has its folder of before the upgrade")
     assert f"`{cures(service.refused(f'{run} broker'))[0]}`" in service.has("unsafe-layout", "present host name")
     service.install(f"{run} --hostname a broker", on=hosts[::-1])
@@ -132,7 +132,7 @@ def test_the_readmes_database_outlasts_moves_with_an_image_that_keeps_its_data_e
     a, b = hosts
     command = as_in_readme(service, "postgres:18").partition(" -- ")[2]
     assert "the unnamed volume, which the container has at /var/lib/postgresql," in service.refused(command)
-    service.install_with_last_release(command)
+    service.install_unchecked(command)
     service.has("unsafe-layout", "/var/lib/postgresql")
     service.has("data-misplaced", "/var/lib/postgresql")
     volume = re.search(r"volumes/(\w{64})/", a.sh(f"docker inspect {service.name}"))[1]
@@ -180,7 +180,7 @@ def test_a_link_that_leads_out_of_the_volume_fails_the_install_until_a_folder_re
 def test_the_printed_tmpfs_replaces_the_unnamed_volume_that_a_project_has_already(hosts, service):
     web = {"image": "app:cache", "volumes": [f"{service.path}:/data"]}
     service.compose(web=web)
-    service.install_with_last_release("docker compose up")
+    service.install_unchecked("docker compose up")
     remove = re.search(r"`tmpfs: \[PATH\]`, and run `(.*?)`", service.has("unsafe-layout", "/data/cache"))[1]
     service.compose(web=web | {"tmpfs": ["/data/cache"]})
     hosts[0].sh(f"volstore service stop --yes {service.name}")
@@ -195,7 +195,7 @@ def test_the_printed_tmpfs_replaces_the_unnamed_volume_that_a_project_has_alread
 def test_the_owner_may_accept_a_cache_that_rm_deletes(hosts, service):
     a, b = hosts
     (service.files / "film").touch()
-    service.install_with_last_release(f"docker run --rm --network none -v {service.path}:/data/media app:above")
+    service.install_unchecked(f"docker run --rm --network none -v {service.path}:/data/media app:above")
     service.has("data-misplaced", "unnamed volume at /data")
     assert "would delete data" in service.refusal(b)
     a.sh(f"volstore service accept {service.name}")

@@ -80,12 +80,12 @@ def test_an_upgrade_restarts_all_but_the_service_and_no_server_that_the_majority
 
 
 def test_a_package_that_skips_a_release_is_refused_until_the_old_programs_are_stopped(lab):
-    install(host := lab.host("a"), "0.6.0-1")
+    install(host := lab.host("a"), "0.7.1-1")
     typed(host, f"volstore setup server --host {host.address} --plugin dir")
-    host.write("/root/package/DEBIAN/control", CONTROL.format("0.8.0-1"))
+    host.write("/root/package/DEBIAN/control", CONTROL.format("0.9.0-1"))
     refused = host.run("cd /root; dpkg-deb -b package; dpkg -i package.deb")
-    assert (refused.returncode, "Either upgrade all hosts to 0.7.1 first" in refused.stdout) == (1, True)
-    assert host.sh("dpkg-query -W -f '${Version} ${Status}' volstore") == "0.6.0-1 install ok installed"
+    assert (refused.returncode, "Either upgrade all hosts to 0.8.0 first" in refused.stdout) == (1, True)
+    assert host.sh("dpkg-query -W -f '${Version} ${Status}' volstore") == "0.7.1-1 install ok installed"
     assert states(host) == {"active"}
 
     stop = re.search("`(systemctl stop .*?)`", refused.stdout)[1]

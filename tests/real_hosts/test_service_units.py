@@ -3,7 +3,7 @@
 import shlex
 import shutil
 
-from tests.process.builds import PREVIOUS_RELEASE, release
+from tests.process.builds import BEFORE_0_8, release
 from tests.real_hosts.lab import until
 
 WORDS = [
@@ -107,10 +107,10 @@ def test_slips_in_a_containers_mounts_are_named_and_lose_no_data(lab):
     a.sh("systemctl start docker; docker import -c 'VOLUME /pg/data' /bb.tar pg; docker save pg -o /srv/shared/pg.tar")
     b.sh("systemctl start docker; docker load -i /srv/shared/pg.tar")
 
-    shutil.copytree(release(PREVIOUS_RELEASE), lab.shared / "release", symlinks=True)
+    shutil.copytree(release(BEFORE_0_8), lab.shared / "release", symlinks=True)
 
     def installs(host, mount, option=""):
-        """Today's `install` refuses most of these slips, but the last release's units may have them."""
+        """Today's `install` refuses most of these slips, but the units of 0.7.1 may have them."""
         program = (
             "volstore"
             if mount.endswith(":/pg/data") and "typo" not in mount

@@ -91,7 +91,7 @@ def test_an_earlier_writer_inside_an_unnamed_volume_is_stopped_and_a_disarmed_si
     a, b = hosts
     a.sh(f"docker volume create -d volstore {service.name}")
     earlier = a.sh(f"docker run -d --network none -v {service.name}:/data/app app:above").strip()
-    service.install_with_last_release(f"docker run --network none -v {service.path}:/data/app app:above")
+    service.install_unchecked(f"docker run --network none -v {service.path}:/data/app app:above")
     assert a.sh(f"docker inspect -f '{{{{.State.Status}}}}' {earlier}") == "exited\n"
     a.sh(f"docker run -d --name dumps --network none --restart always -v {service.path}:/data/dumps tool")
     service.move(b)

@@ -1,11 +1,11 @@
-"""Registry backups and their restore on real servers, also beside the last release and after an upgrade from it."""
+"""Registry backups and their restore on real servers, also after an upgrade."""
 
 import shutil
 import subprocess
 import sys
 from contextlib import contextmanager
 
-from tests.process.builds import PREVIOUS_RELEASE, release
+from tests.process.builds import BEFORE_0_8, PREVIOUS_RELEASE, release
 from tests.registry.backup.storage import bucket
 from tests.releases import trees
 from volstore.registry.backup.archive import unpack
@@ -78,7 +78,6 @@ def test_an_upgraded_cluster_keeps_its_tokens_and_claims_and_refuses_a_strangers
         revoked = old.done("PUT", "/v1/acl/token", {"Name": "ann", "Type": "management"})
         old.done("PUT", "/v1/namespace/prod", {"Name": "prod"})
         backup = old.save(tmp_path / "ours.snap")
-        assert "older than 0.8" in old.restore("--yes", backup)[1]
     with registry(tmp_path / "ours", token=old.token) as ours, registry(tmp_path / "other") as other:
         ours.done("DELETE", f"/v1/acl/token/{revoked['AccessorID']}")
         assert ours.writes("db", NODES[0])
@@ -131,7 +130,7 @@ def test_an_upgraded_cluster_without_a_key_uploads_nothing_until_it_has_one(tmp_
     with bucket(monkeypatch) as name:
         place = destination_at(f"s3://{name}/main")
         settings.write_text(f'backup_to = "s3://{name}/main"\n')
-        with registry(tmp_path, "--config", settings, tree=release(PREVIOUS_RELEASE)) as old:
+        with registry(tmp_path, "--config", settings, tree=release(BEFORE_0_8)) as old:
             old.server.wait_until(place.kept)
         place.remove(place.kept()[0].name)
         with registry(tmp_path, "--config", settings, token=old.token) as ours:

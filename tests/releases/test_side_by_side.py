@@ -16,7 +16,7 @@ from tests.process.clusters import calm, loaded, more, quiet, registered
 from tests.process.upgrades import cluster, started, turned
 from tests.releases import trees
 from tests.releases.live_node import live_node, shape
-from volstore.client import Client, Connection, HttpError
+from volstore.client import Client, Connection
 from volstore.registry.core.store.levels import LEVEL
 
 NODE = "00000001-1111-2222-3333-000000000001"
@@ -89,16 +89,8 @@ def test_the_command_line_of_a_release_works_with_our_server(commit, tmp_path):
         cli("operator snapshot save backup.snap")
         cli("volume deregister disk")
         assert server.ask("GET", "/v1/volume/csi/disk", token=token)[0] == 404
-        cli("operator snapshot restore backup.snap")
+        cli("operator snapshot restore --yes backup.snap")
         assert server.ask("GET", "/v1/volume/csi/disk", token=token)[1]["Name"] == "a disk"
-
-
-@pytest.mark.parametrize("commit", PEERS)
-def test_a_server_of_a_release_refuses_a_condition_that_it_cannot_obey(commit, tmp_path):
-    with trees.server(release(commit), tmp_path, "--name", "s1") as server:
-        status, text = server.ask("PUT", "/v1/namespace/new?if=%7B%22CreateIndex%22:0%7D", {})
-        assert (status, '"if" means nothing here' in str(text)) == (400, True)
-        assert server.ask("GET", "/v1/namespace/new")[0] == 404
 
 
 async def serves_claims(session, server, id):
@@ -240,26 +232,22 @@ async def test_a_server_with_a_new_fact_runs_beside_two_of_the_last_release(tmp_
         for path, body in (("v/facts", {"Note": "early"}), ("w", {"Volumes": [volume("w") | {"Note": "early"}]})):
             status, text = await write(path, body)
             assert (status, "upgrade it" in text) == (503, True), text
-        status, text = await write("v/claim", named := {"Holder": "web", "Mode": "write"})
-        assert (status, "upgrade it" in text) == (503, True), text
-        status, text = await write("v", {"Volumes": [labelled := volume("v") | {"Meta": {"owner": "billing"}}]})
-        assert (status, "upgrade it" in text) == (503, True), text
-        assert (await write("v", {"Volumes": [volume("v") | {"Meta": {}}]}))[0] == 200
-        async with Client(Connection(servers[1].url)) as of_old_server:
-            with pytest.raises(HttpError, match="require_meta"):
-                await of_old_server.register(labelled)
+        labelled = volume("v") | {"Meta": {"owner": "billing"}}
+        for server in servers[:2]:  # All that the last release offers works through either build.
+            async with Client(Connection(server.url)) as client:
+                await client.register(labelled | {"Secrets": {"password": "one"}})
+                await client.register(labelled | {"Context": {"through": server.name}})
+            for mode in ("write", "release"):
+                status, text = await write("v/claim", {"Holder": "web", "Mode": mode})
+                assert (status, mode == "release" or '"password":"one"' in text) == (200, True), text
         assert (await write("v/facts", {"Protected": True}))[0] == 200
         async with session.get(backups := f"{servers[0].url}/v1/operator/snapshot") as saved:
             backup = await saved.read()
-        async with session.put(backups, data=backup) as refused:
-            assert (refused.status, "upgrade it" in await refused.text()) == (503, True)
+        async with session.put(backups, data=backup) as restored:
+            assert restored.status == 200, await restored.text()
         await digests_agree(session, servers)
 
         for server in servers[1:]:
             await turned(session, servers, server, new)
         assert (await write("v/facts", {"Note": "in time"}))[0] == 200
-        assert (await write("v", {"Volumes": [labelled]}))[0] == 200
-        assert (await write("v/claim", named))[0] == 200
-        async with session.put(backups, data=backup) as restored:
-            assert restored.status == 200
         await digests_agree(session, servers)

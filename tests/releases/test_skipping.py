@@ -10,11 +10,11 @@ import pytest
 
 from tests.hosts.csi.world import needs_root
 from tests.hosts.csi.world import until as wait_until
-from tests.process.agents import START_LIMIT, digests_agree, formed, get, until, volume
+from tests.process.agents import START_LIMIT, digests_agree, get, until, volume
 from tests.process.builds import RELEASES, TOO_OLD, release, this_build
 from tests.process.clusters import registered
 from tests.process.sites import a_site
-from tests.process.upgrades import cluster, started, turned
+from tests.process.upgrades import cluster, started, stop_all_and_start, turned
 from tests.releases import trees
 from tests.releases.live_node import live_node
 from volstore.protocol import versions
@@ -34,15 +34,6 @@ def test_the_floor_the_oldest_version_and_the_package_name_the_same_release():
 async def register(session, server, id):
     async with session.put(f"{server.url}/v1/volume/csi/{id}", json={"Volumes": [volume(id)]}) as answer:
         assert answer.status == 200, await answer.text()
-
-
-async def stop_all_and_start(session, servers, tree):
-    for server in servers:
-        assert await asyncio.to_thread(server.stop) == 0
-    for server in servers:
-        server.tree = tree
-        server.start()
-    await formed(session, servers)
 
 
 @pytest.mark.parametrize("commit", TOO_OLD)
@@ -146,7 +137,7 @@ async def test_an_old_node_agent_is_turned_away_and_its_mount_outlasts_the_cure(
 
                 await stop_all_and_start(session, servers, new)
                 wait_until(lambda: "`systemctl stop volstore-node`" in node.log(), "the node agent is refused", 180)
-                assert "h1 runs the node agent of 0.6.0, which gets no work" in node.run(new, "operator health").stdout
+                assert "h1 runs the node agent of 0.7.1, which gets no work" in node.run(new, "operator health").stdout
                 assert node.done(new, "node status -t {{.Status}} h1").strip() == "ready"
                 node.start(new)
                 wait_until(lambda: "gets no work" not in node.run(new, "operator health").stdout, "it is cured", 180)

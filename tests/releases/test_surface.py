@@ -10,9 +10,6 @@ from tests.releases import surface, trees
 
 RECORDED = {one: json.loads((trees.RECORDS / one / "surface.json").read_text()) for one in trees.RELEASES}
 
-for module in ("volstore.formats.filter", "volstore.server.config.config"):
-    del RECORDED["8597ea1c"]["python"][module]  # The record has these modules, but the manual never showed them.
-
 pytestmark = pytest.mark.xdist_group("surface")
 
 

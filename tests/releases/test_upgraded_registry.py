@@ -1,17 +1,16 @@
 """A registry without node agents is upgraded from 0.7.1, with secrets, and with a disk that has two writers."""
 
-from tests.process.agents import PLUGIN, digests_agree, until, volume
-from tests.process.builds import release, this_build
-from tests.process.upgrades import cluster, turned
+from tests.process.agents import PLUGIN, digests_agree, volume
+from tests.process.builds import BEFORE_0_8, release, this_build
+from tests.process.upgrades import cluster, stop_all_and_start
 
-WITHOUT_THESE_RULES = "8597ea1c"
 NODES = {"d": "00000001-1111-2222-3333-000000000001", "e": "00000002-1111-2222-3333-000000000002"}
 RUNNING = {"ClientStatus": "running", "DesiredStatus": "run"}
 SECRETS, OPTIONS = {"password": "one"}, {"FSType": "ext4", "MountFlags": ["noatime"]}
 
 
 async def test_secrets_stay_and_two_writers_are_named(tmp_path):
-    async with cluster(tmp_path, release(WITHOUT_THESE_RULES), 3) as (servers, session):
+    async with cluster(tmp_path, release(BEFORE_0_8), 3) as (servers, session):
 
         async def ask(server, method, path, body=None, status=200):
             async with session.request(method, f"{server.url}/v1/{path}", json=body) as answer:
@@ -32,8 +31,8 @@ async def test_secrets_stay_and_two_writers_are_named(tmp_path):
             await ask(servers[0], "PUT", f"volume/csi/{id}", given(id, Secrets=SECRETS, MountOptions=OPTIONS))
             await claim(servers[0], id)
 
+        await stop_all_and_start(session, servers, this_build())
         for server in servers:
-            await turned(session, servers, server, this_build())
             await ask(server, "PUT", "volume/csi/d", given("d"), 409)
             await ask(server, "PUT", "volumes", {"Volumes": [given("d", Context={"through": server.name})]})
             for other in servers:
@@ -46,12 +45,7 @@ async def test_secrets_stay_and_two_writers_are_named(tmp_path):
             async with session.get(f"{servers[0].url}/v1/operator/health") as answer:
                 return (await answer.text()).count('\\"disk\\" has two writers')
 
-        async def is_refused():
-            await claim(servers[0], "e", "release")
-            body = {"AllocationID": "e", "Mode": "write"}
-            async with session.put(f"{servers[0].url}/v1/volume/csi/e/claim", json=body) as answer:
-                return answer.status == 409
-
         assert await written_twice()
-        await until(is_refused, 30, "the leader has adopted the new level")
+        await claim(servers[0], "e", "release")
+        await claim(servers[0], "e", status=409)
         assert not await written_twice()

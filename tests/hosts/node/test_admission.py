@@ -96,13 +96,6 @@ async def test_the_poll_of_a_replaced_boot_brings_no_work(api, boot):
     assert host.admission.refused.is_set()
 
 
-async def test_nothing_waits_until_all_servers_are_upgraded(api, boot):
-    api.registry.state.level = 14
-    await boot("first", HERE).present_work()
-    await boot("second", THERE).present_work()
-    assert (api.registry.state.level, len(api.registry.state.boots)) == (14, 0)
-
-
 @pytest.mark.parametrize(
     ("method", "path", "body"),
     [
@@ -112,7 +105,7 @@ async def test_nothing_waits_until_all_servers_are_upgraded(api, boot):
         ("PUT", "/agent-state", {"State": "stopped"}),
     ],
 )
-async def test_an_image_with_the_last_release_cant_speak_for_an_upgraded_host(api, boot, method, path, body):
+async def test_an_image_that_names_no_boot_cant_speak_for_an_upgraded_host(api, boot, method, path, body):
     async def status():
         async with api.session.request(method, f"{api.url}/v1/node/n1{path}", json=body) as answer:
             return answer.status

@@ -5,8 +5,8 @@ import json
 from volstore.hosts.run.service import News
 from volstore.protocol.offers import Offer, ServiceRecord, fields_of, offer_in
 
-UNLISTED = {"Turn": 1, "Adopt": {}, "Relief": None, "InPlace": False, "TakesStanding": True, "IsService": True}
-"""The fields that a node agent of 0.7.1 sends while the servers don't list the run."""
+UNLISTED = {"Turn": 1, "Adopt": {}, "Relief": None, "InPlace": False, "Frozen": {}, "IsService": True}
+"""The fields that a node agent sends while the servers don't list the run."""
 
 
 def test_an_offer_arrives_whole():
@@ -16,8 +16,8 @@ def test_an_offer_arrives_whole():
 
 
 def test_an_offer_without_a_record_has_none_of_its_fields():
-    """A run of 0.7.1 would take a default for the servers' word, and so would end a maintenance."""
-    assert fields_of(Offer(turn=1, is_service=True)) == UNLISTED | {"Frozen": {}}
+    """A run would take a default for the servers' word, and so would end a maintenance."""
+    assert fields_of(Offer(turn=1, is_service=True)) == UNLISTED
 
 
 def test_the_record_outlasts_the_silence_of_the_servers_and_the_rest_of_an_offer_does_not():

@@ -67,7 +67,7 @@ def small_packets_only(site, host, random):
 
 
 def lost_tunnel(site, host, random):
-    """A host that hasn't been upgraded yet has no tunnel."""
+    """Returns whether the host had a tunnel."""
     return host.run(f"ip link {random.choice(['delete volstore0', 'set volstore0 down'])}").returncode == 0
 
 

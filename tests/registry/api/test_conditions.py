@@ -11,7 +11,6 @@ from tests.registry.http.conftest import SETTINGS, serve
 from tests.registry.http.guarded import client
 from volstore.registry.core.classes.commands import DeleteClass
 from volstore.registry.core.kept.commands import RestoreVolume
-from volstore.registry.core.store.levels import KnownMember
 
 VOLUME = "volume/csi/db"
 CLASS = {"PluginID": "p", "DefaultSize": 2**20, "KeepDeleted": "24h"}
@@ -250,15 +249,6 @@ async def test_a_caller_without_the_right_learns_nothing(cluster):
     secret = client(cluster.agent.api, 1, 'namespace "other" { policy = "write" }')
     for condition in about, {"CreateIndex": 0}:
         assert (await cluster.ask("DELETE", f"{VOLUME}/delete", None, condition, secret=secret))[0] == 403
-
-
-async def test_beside_a_server_of_the_last_release_the_condition_holds_and_the_write_works(cluster):
-    about = await cluster.create()
-    cluster.registry.state.level = 14
-    cluster.registry.other_members = [KnownMember("old", {"level": "14", "version": "0.7.1"})]
-    await cluster.refusal("DELETE", f"{VOLUME}/delete", None, about | {"KeepDeleted": ""})
-    await cluster.do("DELETE", f"{VOLUME}/delete", about=about | {"KeepDeleted": "24h"})
-    assert cluster.registry.state.level == 14
 
 
 async def test_a_read_says_whether_the_plugin_can_delete(cluster):

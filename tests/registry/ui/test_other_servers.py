@@ -72,7 +72,7 @@ def test_the_page_of_a_proxy_is_no_list_of_members(page):
 
 
 @pytest.mark.parametrize("commit", PEERS)
-def test_the_console_works_during_an_upgrade_and_leads_on_from_an_older_server(browser, tmp_path, commit):
+def test_the_console_works_during_an_upgrade_also_through_a_server_of_the_last_release(browser, tmp_path, commit):
     with agents(tmp_path, 3, "--min-heartbeat-ttl", "24h") as servers, browser.new_context() as context:
         new, *old = servers
         for server in old:
@@ -99,11 +99,5 @@ def test_the_console_works_during_an_upgrade_and_leads_on_from_an_older_server(b
         new.kill()
         says(page, "It goes on with s")
         delete("second")
-        expect(dialog).to_contain_text("runs an older release than this page")
-        assert send(old[0].url, "volume/csi/second", method="GET")["ID"] == "second"
-        press(dialog, "Close")
-        page.get_by_role("link", name="Open it at").click()
-        page.get_by_role("link", name="second", exact=True).click()
-        press(page.locator(".head"), "Delete")
-        submit(page, {"Type second": "second"})
-        expect(page.locator(".head p")).to_contain_text("it can be restored")
+        expect(dialog).to_contain_text("1 of 1 done")
+        assert send(old[0].url, "volumes?type=csi", method="GET") == []

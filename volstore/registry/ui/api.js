@@ -145,14 +145,6 @@ export async function listMembers(signal) {
   return value?.response.ok && value.isPlain ? value.text : ''
 }
 
-/** The page sends only parameters that its own release knows. Older servers have no code for this refusal. */
-const UNKNOWN_PARAMETER = /^validation: the query parameter "\w+" means nothing here/
-
-/** A write is never repeated without its condition. The older server's own console can do the job. @param {string} host */
-const tooOld = (host) =>
-  `The server at ${host} runs an older release than this page, and has refused the request, so nothing was changed. ` +
-  `Until that server is upgraded, use its own console: open ${location.protocol}//${host}/ui/ anew.`
-
 /**
  * `secret`: a token to send instead of the present one.
  * @typedef {{method?: string, query?: Record<string, string | number | boolean | undefined>, body?: unknown,
@@ -191,7 +183,6 @@ export async function ask(path, options = {}) {
     noteLeader(false)
     return ask(path, options)
   }
-  if (response.status === 400 && UNKNOWN_PARAMETER.test(text)) throw new Refused(400, tooOld(url.host))
   if (!response.ok) throw new Refused(response.status, text, response.headers.get('X-Volstore-Reason') ?? '')
   return { value: text ? JSON.parse(text) : null, next: response.headers.get('X-Nomad-NextToken') ?? '' }
 }

@@ -176,7 +176,6 @@ async def test_a_run_is_told_what_the_servers_know_under_the_names_that_the_last
         "InPlace": True,
         "IsService": True,
         "Frozen": {},
-        "TakesStanding": True,
         "Images": {"pg": "1"},
         "Contents": {"digest": "1"},
         "Places": {":/data": "v"},

@@ -260,7 +260,7 @@ def test_setup_and_doctor_name_the_host_whose_firewall_needs_the_rules(host, cap
     assert (said in err, "tunnel to b works" in out) == (True, not said)
 
 
-def test_setup_does_not_promise_a_refusal_while_older_servers_make_volumes_in_plain_text(capsys, monkeypatch):
+def test_setup_says_how_to_try_the_tunnel_if_the_servers_have_named_no_hosts(capsys, monkeypatch):
     monkeypatch.setattr("volstore.setup.tunnel._SECONDS", 0)
     show_tunnel(lambda: {"Fault": "", "Peers": None, "Proofs": {}})
-    assert "the copies' traffic isn't encrypted" in capsys.readouterr().err
+    assert "try the tunnel later with `volstore node doctor`" in capsys.readouterr().err

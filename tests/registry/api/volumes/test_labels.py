@@ -5,7 +5,6 @@ from urllib.parse import quote
 import pytest
 
 from tests.registry.http.conftest import volume
-from volstore.registry.core.store.levels import FLOOR
 
 OWNER = {"owner": "billing", "cost centre": "0420"}
 
@@ -84,11 +83,3 @@ async def test_the_bin_shows_labels(site):
     for id in "ab":
         assert (await site.do("DELETE", f"/v1/volume/csi/{id}"))[0] == 200
     assert [row.get("Meta") for row in await read(site, "/v1/volumes/kept")] == [OWNER, None]
-
-
-async def test_an_empty_meta_needs_no_upgraded_cluster(api):
-    api.registry.state.level = FLOOR
-    await api.report_node()
-    await api.register("a", Meta={})
-    await api.register("a", Meta={}, Protected=True)
-    assert api.registry.state.level == FLOOR

@@ -1,22 +1,19 @@
-"""A change keeps the secrets and the mount options that it leaves out, also while a server of 0.7 is a member."""
+"""A change keeps the secrets and the mount options that it leaves out."""
 
 import pytest
 
 from tests.registry.http.conftest import volume
-from volstore.registry.core.store.levels import FLOOR, LEVEL
 from volstore.registry.core.volumes.rows import MountOptions
 
 SECRETS, OPTIONS = {"password": "one"}, {"FSType": "ext4", "MountFlags": ["noatime"]}
 STORED = MountOptions("ext4", ("noatime",))
 
 
-@pytest.fixture(params=[FLOOR, LEVEL])
-async def site(api, request):
-    api.registry.state.level = request.param
+@pytest.fixture
+async def site(api):
     await api.report_node()
     await api.register("a", "b", Secrets=SECRETS, MountOptions=OPTIONS)
-    yield api
-    assert api.registry.state.level == request.param
+    return api
 
 
 def hidden(api, id="a"):
@@ -63,16 +60,12 @@ async def test_a_volume_in_use_can_be_changed_without_repeating_its_mount_option
 
 async def test_keep_secrets_keeps_them_even_against_an_empty_object(site):
     body = {"Volumes": [volume("a", Secrets={})]}
-    status, _, answer = await site.do("PUT", "/v1/volumes?keep_secrets=true", json=body)
+    status, _, answer = await site.do("PUT", "/v1/volumes?keep_secrets=true&require_meta=true", json=body)
     assert (status, answer["Warnings"], hidden(site)) == (200, "", (SECRETS, STORED))
 
 
 async def test_one_volume_of_a_batch_never_removes_the_secrets_of_another(site):
     status, _, answer = await site.do("PUT", "/v1/volumes", json={"Volumes": [volume("a", Secrets={}), volume("b")]})
-    if site.registry.state.level == LEVEL:
-        assert (status, hidden(site)) == (200, ({}, STORED))
-    else:
-        assert (status, hidden(site)) == (503, (SECRETS, STORED))
-        assert "send these volumes in separate requests" in answer
+    assert (status, hidden(site)) == (200, ({}, STORED)), answer
     assert (await site.do("PUT", "/v1/volumes", json={"Volumes": [volume("new", Secrets={}), volume("b")]}))[0] == 200
     assert hidden(site, "b") == (SECRETS, STORED)

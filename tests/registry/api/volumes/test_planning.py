@@ -6,7 +6,6 @@ from tests.registry.http.conftest import volume
 from tests.registry.http.guarded import MANAGEMENT, client, served, with_token
 from volstore.registry.core.claims.commands import ClaimVolume
 from volstore.registry.core.claims.rows import WRITE
-from volstore.registry.core.store.levels import KnownMember
 
 
 def rules(*capabilities):
@@ -142,24 +141,3 @@ async def test_an_empty_context_removes_only_on_request(api):
     for query, left in (("", {"a": "1"}), ("?empty_removes=true", {})):
         assert (await register(api, MANAGEMENT, given | {"Context": {}}, query=query))[0] == 200
         assert api.registry.state.volume("default", "w").context == left
-
-
-async def test_beside_older_servers_the_plan_refuses_labels_as_the_register_does(api):
-    api.registry.state.level = 14
-    api.registry.other_members = [KnownMember("old", {"level": "14", "version": "0.7.1"})]
-    for meta, status in (({"owner": "a"}, 503), ({}, 200)):
-        assert (await plan(api, MANAGEMENT, volume("new", Meta=meta)))[0]["Status"] == status
-        assert (await register(api, MANAGEMENT, volume("new", Meta=meta)))[0] == status
-
-
-@pytest.mark.parametrize("block", ["Context", "Parameters"])
-async def test_beside_older_servers_a_removal_is_refused_instead_of_ignored(api, block):
-    modes = [{"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}]
-    given = volume("w", AccessMode="", AttachmentMode="", RequestedCapabilities=modes)
-    await register(api, MANAGEMENT, given | {"Context": {}, "Parameters": {}, block: {"a": "1"}})
-    api.registry.state.level = 14
-    api.registry.other_members = [KnownMember("old", {"level": "14", "version": "0.7.1"})]
-    query = "?empty_removes=true"
-    for body, status in ((given | {block: {}}, 503), (given | {"ID": "new", block: {}}, 200)):
-        assert (await plan(api, MANAGEMENT, body, query=query))[0]["Status"] == status
-        assert (await register(api, MANAGEMENT, body, query=query))[0] == status

@@ -7,7 +7,7 @@ from volstore.registry.core.claims.allocation_commands import PutAllocationsAnyw
 from volstore.registry.core.claims.rows import READ, RELEASE, WRITE
 from volstore.registry.core.cluster_commands import AdoptLevel
 from volstore.registry.core.namespaces.commands import PutNamespace
-from volstore.registry.core.store.levels import FLOOR, LEVEL
+from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.health.volumes import writers
 
 ONE, MANY, READERS = "single-node-writer", "multi-node-multi-writer", "multi-node-reader-only"
@@ -56,7 +56,7 @@ def test_another_disk_is_no_obstacle():
 
 @pytest.mark.parametrize(("namespace", "words"), [("default", "volume e"), ("other", "a volume of another namespace")])
 def test_two_writers_from_before_the_upgrade_stay_and_are_named(namespace, words):
-    machine = with_first_writer(ONE, ONE, level=FLOOR, namespace=namespace)
+    machine = with_first_writer(ONE, ONE, level=14, namespace=namespace)
     second = claim_volume(namespace, "e", "a2", WRITE)
     machine.done(second)
     machine.done(AdoptLevel(LEVEL))
@@ -75,6 +75,6 @@ def test_two_writers_from_before_the_upgrade_stay_and_are_named(namespace, words
 
 @pytest.mark.parametrize(("node", "count"), [("n1", 0), ("n2", 2)])
 def test_several_writers_on_one_node_are_no_problem_if_the_mode_allows_them(node, count):
-    machine = with_first_writer("single-node-multi-writer", "single-node-multi-writer", level=FLOOR, node=node)
+    machine = with_first_writer("single-node-multi-writer", "single-node-multi-writer", level=14, node=node)
     machine.done(claim_volume("default", "e", "a2", WRITE))
     assert len(list(writers.of_disks(machine.state))) == count

@@ -268,11 +268,11 @@ def test_a_row_that_earlier_levels_bring_about_keeps_its_bytes() -> None:
 @pytest.mark.parametrize(
     ("level", "members", "lacks"),
     [
-        (14, [KnownMember("s3", {})], None),
-        (15, [KnownMember("s2", {"level": "15"})], None),
-        (15, [KnownMember("s1", {"level": "14", "version": "0.7.1"})], "'s1' (volstore 0.7.1) is at 14: upgrade it"),
-        (15, [KnownMember("s3", {})], "hasn't seen 's3' since it started"),
-        (15, [KnownMember("s3", {"level": "two"})], "'s3'"),
+        (15, [KnownMember("s3", {})], None),
+        (16, [KnownMember("s2", {"level": "16"})], None),
+        (16, [KnownMember("s1", {"level": "15", "version": "0.8.0"})], "'s1' (volstore 0.8.0) is at 15: upgrade it"),
+        (16, [KnownMember("s3", {})], "hasn't seen 's3' since it started"),
+        (16, [KnownMember("s3", {"level": "two"})], "'s3'"),
     ],
 )
 def test_a_level_is_used_once_every_member_is_known_to_have_it(
@@ -282,10 +282,10 @@ def test_a_level_is_used_once_every_member_is_known_to_have_it(
     assert (why is None) if lacks is None else (why is not None and lacks in why), why
 
 
-@pytest.mark.parametrize("meta", [{"level": "13"}, {"level": "1"}, {"version": "0.0.9"}, {"level": "two"}])
+@pytest.mark.parametrize("meta", [{"level": "14"}, {"level": "1"}, {"version": "0.0.9"}, {"level": "two"}])
 def test_a_member_below_the_floor_is_told_to_upgrade(meta) -> None:
     assert "stop 's3', upgrade it" in too_old("s3", meta)
-    assert too_old("s1", {"level": "14"}) is None
+    assert too_old("s1", {"level": "15"}) is None
 
 
 def test_an_adopted_level_stays_in_the_state() -> None:

@@ -97,10 +97,9 @@ def test_health_names_a_tunnel_that_has_stopped_working_while_its_copies_are_sti
     assert tunnel_problems.TUNNEL_DOWN not in health(machine)
 
 
-def test_until_all_servers_are_upgraded_volumes_are_made_as_before_and_health_says_so():
+def test_below_level_15_volumes_are_made_outside_the_tunnel():
     machine = troubles.connected(held(level=14))
     assert (addresses(machine), peers_of(machine.state, "a")) == ({"address-of-a", "address-of-b"}, None)
-    assert "Upgrade the other servers" in health(machine)[tunnel_problems.UNENCRYPTED]
     machine.done(AdoptLevel(LEVEL))
     assert (is_woken(machine, "c"), peers(machine)) == (True, ("bc", True))
 

@@ -66,13 +66,6 @@ def only_the_older_copy():
     return machine
 
 
-def holder_without_disk():
-    machine = healthy()
-    ask(machine, "a", DETACHED)
-    sees(machine, "a", connected=True, fault=replicas.DISK_FAILED, detail="Input/output error")
-    return machine
-
-
 def stopped_without_disk():
     machine = healthy()
     ask(machine, "a", LET_GO, DETACHED)

@@ -1,5 +1,5 @@
 """What protects a volume in a registry without node agents: the rights to its disk and its secrets, `cas`, and the
-bin. Each rule begins with level 15, so each test also shows what a server of 0.7 does with the same commands."""
+bin. Each rule begins with level 15, so each test also shows what the same commands do in a log of 0.7."""
 
 import pytest
 from msgspec.structs import replace
@@ -25,14 +25,14 @@ from volstore.registry.core.lifecycle.commands import RegisterAndExpand
 from volstore.registry.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.registry.core.schedules.commands import SetSchedule
 from volstore.registry.core.schedules.rows import OFF
-from volstore.registry.core.store.levels import FLOOR, LEVEL
+from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.volumes.cas import IfUnchanged
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.registry.core.volumes.rows import REDACTED, MountOptions
 
 KEY = ("default", "v")
 ALIAS = volume("alias", namespace="other", external_id="ext-v")
-AT_BOTH_LEVELS = pytest.mark.parametrize("level", [FLOOR, LEVEL])
+AT_BOTH_LEVELS = pytest.mark.parametrize("level", [14, LEVEL])
 
 
 def site(level=LEVEL, **fields):

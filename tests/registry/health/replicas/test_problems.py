@@ -43,7 +43,6 @@ CASES = {
     ),
     "new disk": (partial(troubles.peer_is_back, fault="disk-lost"), "current away:replace", ONE, "To get a second"),
     "failed disk": (partial(troubles.peer_is_back, fault="disk-failed"), "current away:replace", ONE, "make room"),
-    "holder's disk": (troubles.holder_without_disk, "away current", ONE, "first let the volume move to b"),
     "stopped holder": (troubles.stopped_without_disk, "away current", ONE, "The volume is stopped on a. To use it"),
     "catching up": (troubles.catching_up, "current catching-up", ONE, "the copy on b is catching up (40%)"),
     "dead source": (troubles.source_is_dead, "away away", NONE, "only a backup has the data"),
@@ -103,12 +102,11 @@ def test_each_trouble_is_shown_with_a_cure_that_the_servers_accept(make, states,
     assert [problem[0] for problem in found(machine)] == kinds
     assert list(problems.of_one(machine.state, machine.volume("v"), machine.clock)) == found(machine)
     assert words in text
-    assert ("a power cut can lose the last synced writes" in text) == (make is troubles.holder_without_disk)
     assert ("switch that host off" in text) == (make is troubles.stopped_without_disk)
     # A dead host has a cure of its own, and the commands for its copies follow that.
     is_dead = any(node.status == "down" for node in machine.state.nodes())
     assert ("copy use" in text) == (":use" in states and not is_dead)
-    is_used_without_disk = make in (troubles.holder_without_disk, troubles.stopped_without_disk)
+    is_used_without_disk = make is troubles.stopped_without_disk
     assert ("copy replace" in text) == ((":replace" in states and not is_dead) or is_used_without_disk)
     for node, other in ("ab", "ba"):
         machine = make()

@@ -56,7 +56,7 @@ def test_a_run_is_named_by_its_version_or_by_the_lack_of_one():
     machine = held()
     assert texts(machine) == []
     (text,) = texts(machine, later=60)
-    assert "a process of 0.5.0 or older on b" in text
+    assert "a process of 0.7 or older on b" in text
     assert "`systemctl restart volstore-run-v` on b" in text
     for version, count in (("0.9.0", 1), ("0.10.0", 0)):
         machine.done(ReportFindings(*KEY, "b", "run", Inventory(), Findings(version=version)))

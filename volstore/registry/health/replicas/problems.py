@@ -332,12 +332,9 @@ class _Wording:
         return f"check that {hosts} reach each other on TCP {ports}"
 
     def _without_disk(self, lost: Condition) -> str:
-        """Only a node agent of 0.7 stays the owner and connected without its disk."""
         if not self._is_used_without_disk(lost):
             return ""
         host = self._host(lost)
-        if lost.holds and lost.seen is not None and lost.seen.connected:
-            return f". While {host} uses the volume without its disk, a power cut can lose the last synced writes"
         return f". The volume is stopped on {host}. To use it on the other copy's host, unmount it on {host}"
 
     def _is_used_without_disk(self, lost: Condition) -> bool:

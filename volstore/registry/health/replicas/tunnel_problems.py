@@ -9,7 +9,6 @@ from volstore.registry.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, de
 from volstore.registry.core.replicas import tunnel, tunnel_moves
 from volstore.registry.core.replicas.rows import ReplicatedDisk
 from volstore.registry.core.state import State
-from volstore.registry.core.store import levels
 from volstore.registry.core.volumes.rows import Volume
 from volstore.registry.core.wording import host_name
 
@@ -69,8 +68,6 @@ def _trouble(state: State, row: ReplicatedDisk, first: str, second: str, now: in
     """Return the kind of the disk's trouble and its cause, which is "" if there is no trouble."""
     if tunnel.is_encrypted(row.pair):
         return TUNNEL_DOWN, obstacle(state, first, second)
-    if not state.has(levels.TUNNEL):
-        return UNENCRYPTED, "the tunnel needs all servers to run this release. Upgrade the other servers"
     if why := obstacle(state, first, second):
         return UNENCRYPTED, why
     if not (tunnel.is_up(state, first) and tunnel.is_up(state, second)):

@@ -20,7 +20,8 @@ UNSUPPORTED_VERSION = declare(
 _AGENT = "the node agent"
 _OWN_PLUGINS = ".csi.volstore"
 """The names of volstore's own plugins end like this."""
-_BEFORE_FINDINGS = "0.5.0 or older"
+_WITHOUT_FINDINGS = "0.7 or older"
+"""A run that has outlasted an upgrade with all servers stopped may be so old that it reports nothing."""
 _REPORT_SECONDS = 30
 """A `volstore run` reports its findings within this time after it has joined its queue."""
 _PLAIN_ID = re.compile(r"[A-Za-z0-9_.-]+")
@@ -88,7 +89,7 @@ def _version_of(row: Standby, now: int) -> str:
     """Return "" while the version isn't known yet."""
     if isinstance(row, CheckedStandby):
         return row.findings.version
-    return _BEFORE_FINDINGS if abs(now - row.since) >= _REPORT_SECONDS * 10**9 else ""
+    return _WITHOUT_FINDINGS if abs(now - row.since) >= _REPORT_SECONDS * 10**9 else ""
 
 
 def _of_run(state: State, row: Standby, version: str) -> Problem:

@@ -5,7 +5,6 @@ from volstore.registry.core.commands import Command, named_in
 from volstore.registry.core.kept.making_room import MakeRoom, can_make_room
 from volstore.registry.core.restores import pause
 from volstore.registry.core.state import State
-from volstore.registry.core.store import levels
 
 _SHARE = 16
 """When kept volumes fill a namespace, 1/16 of its quota is freed at once, so that not every register has to
@@ -19,7 +18,7 @@ def _namespaces(command: Command) -> list[str]:
 
 def way_to_make_room(state: State, refused: Command, limit: int) -> tuple[Command, str] | None:
     """The command that makes room for the refused command, and a warning for the caller. None if there is no way."""
-    for namespace in _namespaces(refused) if state.has(levels.ROOM_FOR_VOLUMES) else ():
+    for namespace in _namespaces(refused):
         if can_make_room(state, namespace, limit):
             return MakeRoom(namespace, limit - limit // _SHARE), (
                 f"namespace {namespace} was full, so its oldest deregistered volumes were forgotten; their disks "
