@@ -7,7 +7,7 @@ READY := $(VENV)/.ready
 QUICK := $(or $(wildcard $(READY)),$(VENV)/.quick)
 RUNS := $(or $(wildcard $(QUICK)),$(VENV)/.runs)
 
-.PHONY: setup install run cluster drill test test-slow measure test-hosts test-machines year check lowest simulate nightly bench lint lint-ui docs lock pin-base image clean dist deb zipapp try-deb try-guide audit
+.PHONY: setup install run cluster drill test test-slow test-affected test-files measure test-hosts test-machines year check lowest simulate nightly bench lint lint-ui docs lock pin-base image clean dist deb zipapp try-deb try-guide audit
 
 setup: $(READY)
 
@@ -60,11 +60,23 @@ test test-slow measure: export PYTHONDONTWRITEBYTECODE =
 test: $(QUICK)
 	$(BIN)/python -m tests.quick $(ARGS)
 
+# FILES limits the targets of heavy tests to some files, of which each target takes its own. Of the files for guests,
+# only the short scenarios then run.
+HOST_FILES = $(filter tests/real_hosts/%,$(FILES))
+GUEST_FILES = $(filter tests/machines/%,$(FILES))
+SLOW_FILES = $(filter-out $(HOST_FILES) $(GUEST_FILES),$(FILES))
+
 test-slow: $(READY)
-	$(BIN)/python -m pytest -n auto --part slow $(ARGS)
+	$(BIN)/python -m pytest -n auto --part slow $(SLOW_FILES) $(ARGS)
+
+# The heavy tests that the changes since a commit could have broken, also on hosts and guests: make test-affected BASE=main
+test-affected: $(READY)
+	@files=$$($(BIN)/python -m tests.affected $(BASE)) && $(MAKE) -s test-files FILES="$$(echo $$files)"
+
+test-files: $(if $(SLOW_FILES),test-slow) $(if $(HOST_FILES),test-hosts) $(if $(GUEST_FILES),test-machines)
 
 # Renews tests/heavy.txt; as root, because a test that skips isn't measured. ARGS=tests/cli measures one folder, and
-# ARGS="--part quick" finds the new heavy tests.
+# ARGS="--part quick" finds the new heavy tests. The two targets below measure their tests with ARGS=--measure.
 measure: $(READY)
 	$(BIN)/python -m pytest -n auto --measure -m "not nightly" $(ARGS)
 
@@ -75,14 +87,14 @@ measure: $(READY)
 test-hosts: export PYTHONDONTWRITEBYTECODE =
 test-hosts: $(READY)
 	$(BIN)/python -m tests.real_hosts.root
-	$(BIN)/python -m pytest -n 5 --dist loadfile tests/real_hosts -m "not nightly" $(ARGS)
+	$(BIN)/python -m pytest -n 5 --dist loadfile $(or $(HOST_FILES),tests/real_hosts) -m "not nightly" $(ARGS)
 
 # Guests of qemu with Debian's own kernel, DRBD, NFS, iSCSI and IPMI; as root on Debian. ARGS="-m short_scenario" runs
 # the short scenarios of .ci/run, and ARGS=--resume continues an interrupted run. See tests/machines/README.md.
 test-machines: export PYTHONDONTWRITEBYTECODE =
 test-machines: $(READY)
 	$(BIN)/python -m tests.machines.image
-	$(BIN)/python -m pytest tests/machines $(ARGS)
+	$(BIN)/python -m pytest $(if $(GUEST_FILES),-m short_scenario $(GUEST_FILES),tests/machines) $(ARGS)
 
 # Overlapping faults and upkeep on three guests, under five laws: make year ARGS="--minutes 90 --seed 1"
 year: export PYTHONDONTWRITEBYTECODE =

@@ -29,7 +29,7 @@ NEED_ALL_LIBRARIES = (
     "tests/drill/report/test_browser.py",
     "tests/registry/api/acl/test_acl_fuzz.py",
     "tests/registry/http/server/test_fuzz.py",
-    "tests/test_selection.py",
+    "tests/test_affected.py",
 )
 """These import Playwright, Schemathesis or grimp."""
 OUTCOMES = "Outcomes of this share: "

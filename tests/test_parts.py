@@ -90,6 +90,17 @@ def test_a_measurement_renews_the_record(tmp_path):
     assert heavy.read(tmp_path) == {("tests/test_a.py", f"test_{name}") for name in names}
 
 
+def test_a_measurement_records_the_seconds_of_a_files_heavy_tests(tmp_path):
+    waits = "import time\n@pytest.mark.slow\ndef test_waits(): time.sleep(0.4)"
+    project(tmp_path, {"test_a.py": "def test_it(): pass", "test_b.py": waits, "test_c.py": waits})
+    (tmp_path / heavy.RECORD).write_text(
+        "tests/test_a.py 9.0\n  test_it\ntests/test_c.py 7.0\ntests/test_gone.py 1.0\n"
+    )
+    assert run(tmp_path, "pytest", "--measure", "--ignore=tests/test_c.py")[0] == 0
+    found = heavy.seconds(tmp_path)
+    assert (found.pop("tests/test_b.py") >= 0.4, found) == (True, {"tests/test_c.py": 7})
+
+
 def test_a_function_between_the_two_limits_stays_where_it_is():
     between = [(heavy.ENTERS_ABOVE + heavy.LEAVES_BELOW) / 2]
     assert heavy.renewed({"heavy", "not run"}, {"heavy": between, "light": between}) == {"heavy", "not run"}
