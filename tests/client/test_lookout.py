@@ -18,7 +18,7 @@ from volstore.client.members import MEMBERS, NEVER_REPEATED
 from volstore.client.over_aiohttp import OverAiohttp
 from volstore.protocol.probes import READY, SOCKET_HEADER
 from volstore.registry.api.operator.endpoints import operator_routes
-from volstore.registry.core.store.outcomes import TOO_MANY_OF_ONE
+from volstore.registry.http.server.commit import TOO_MANY_OF_ONE
 
 A, B, C, PROXY = (f"10.0.0.{number}" for number in (1, 2, 3, 9))
 ALL = f"{A},{B},{C}"

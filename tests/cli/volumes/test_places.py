@@ -10,10 +10,10 @@ from msgspec.structs import replace
 
 from tests.problems import seen
 from tests.registry.http.conftest import quiet_log
-from volstore.registry.core.attachments import unreachable
 from volstore.registry.core.volumes.rows import Topology
 from volstore.registry.health import checks
 from volstore.registry.health.storage import problems
+from volstore.registry.health.volumes.unreachable import of_all
 
 __all__ = ["quiet_log"]
 WEEK = 7 * 24 * 3600 * 10**9
@@ -145,7 +145,7 @@ async def test_the_cures_of_a_lost_local_disk_name_its_backup_and_give_nothing_u
     monkeypatch.setattr(problems, "_title", lambda *_: "a fresh host's storage")
     gone = problems._disk_gone(state, volume, SimpleNamespace(node_id="n", plugin_id="p"))
     state.put_volume(volume)
-    (stranded,) = unreachable.of_all(state)
+    (stranded,) = of_all(state)
     for text in (gone.text, stranded.why):
         assert text.endswith(f"`volstore volume revert --from-backup={saved} -- db`")
 

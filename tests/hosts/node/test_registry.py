@@ -18,7 +18,7 @@ from volstore.hosts.node.host.state_dir import Identity
 from volstore.hosts.node.registry import Registry
 from volstore.hosts.node.work import PollAgain, RegistryUnavailable
 from volstore.protocol.reports import Outcome
-from volstore.registry.core.store.outcomes import TOO_MANY_OF_ONE
+from volstore.registry.http.server.commit import TOO_MANY_OF_ONE
 
 A, B = "http://127.0.0.1:1", "http://127.0.0.2:1"
 

@@ -19,9 +19,9 @@ from volstore.registry.core.claims.allocation_commands import PutAllocationsAnyw
 from volstore.registry.core.claims.rows import READ, Allocation
 from volstore.registry.core.legacy.commands import ClaimVolumeV1
 from volstore.registry.core.nodes.rows import Node
-from volstore.registry.core.store.outcomes import TOO_MANY_OF_ONE
 from volstore.registry.core.volumes.rows import MountOptions
 from volstore.registry.core.volumes.rows import Volume as Row
+from volstore.registry.http.server.commit import TOO_MANY_OF_ONE
 from volstore.registry.http.server.declaration import Write
 
 SECRET, FLAG = "hush", "password=hush-too"

@@ -28,7 +28,6 @@ from volstore.registry.core.claims.allocation_commands import PutAllocationsAnyw
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.failover import tables
-from volstore.registry.core.failover.brakes import paused
 from volstore.registry.core.failover.commands import (
     AssignCheckers,
     DeleteFenceDevice,
@@ -38,6 +37,7 @@ from volstore.registry.core.failover.commands import (
     ReviewFence,
     SetFailover,
 )
+from volstore.registry.core.failover.fencing import paused
 from volstore.registry.core.failover.rows import OFF_SECONDS, STATUS_SECONDS
 from volstore.registry.core.failover.rules import is_automatic
 from volstore.registry.core.history.changes import undone

@@ -11,6 +11,7 @@ from volstore.registry.core.group_locks import granting
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.nodes.removal import RemoveNode
 from volstore.registry.core.standbys.commands import JoinQueue
+from volstore.registry.health.services.fence_devices import outlived_fence
 
 
 def set_device(machine, ip, group=0, program="fence_ipmilan", **limits):
@@ -48,9 +49,9 @@ def test_only_the_boot_that_was_called_off_shows_that_the_proof_was_false(boot):
     machine = begun(with_device()[0])
     answer(machine)
     machine.done(SetNodeStatus("a", "ready"))
-    assert not devices.outlived_fence(machine.state, "a")
+    assert not outlived_fence(machine.state, "a")
     report(machine, "a", boot=boot)
-    assert bool(devices.outlived_fence(machine.state, "a")) == (boot == "boot")
+    assert bool(outlived_fence(machine.state, "a")) == (boot == "boot")
 
 
 @pytest.mark.parametrize(("result", "unanswered"), [("failed", False), ("off", True)])

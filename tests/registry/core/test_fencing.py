@@ -13,6 +13,7 @@ from volstore.registry.core.attachments.rows import UnexpectedMount
 from volstore.registry.core.claims.commands import ClaimVolume
 from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.failover import brakes, devices, fencing
+from volstore.registry.core.failover.brakes import too_many_silent
 from volstore.registry.core.failover.commands import (
     AssignCheckers,
     BeginFence,
@@ -26,7 +27,7 @@ from volstore.registry.core.failover.commands import (
 from volstore.registry.core.failover.device_commands import SetFenceDevice
 from volstore.registry.core.failover.host_commands import AwaitBoot, ReportAgent, RequestPowerOff
 from volstore.registry.core.failover.rows import BROKEN, DUE, SHUT_DOWN, STOPPED, Switch, grouped
-from volstore.registry.core.failover.rules import can_execute, too_many_silent
+from volstore.registry.core.failover.rules import can_execute
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.restores.commands import NoteRecovery
 

@@ -10,9 +10,9 @@ from tests.registry.core.standbys import KEY, MANY, claim, fleet, join, leave, s
 from volstore.registry.core.attachments.commands import FenceNode
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.registry.core.claims.rows import READ, WRITE
-from volstore.registry.core.restores.restored import waits
 from volstore.registry.core.standbys.commands import LeaveQueue
 from volstore.registry.core.standbys.one_writer import may_still_write, served_by
+from volstore.registry.health.restores.waits import waits
 
 
 def test_a_second_host_may_read_but_not_write_until_the_queue_ends():

@@ -20,13 +20,14 @@ from tests.registry.core.standbys import (
     tell,
 )
 from volstore.protocol import service_events as events
+from volstore.registry.api.standbys import pause_left
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.failover import demand
 from volstore.registry.core.failover.commands import SetFailover
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.standbys.commands import JoinQueueWithOthers, LeaveQueue, MoveVolume
-from volstore.registry.core.standbys.services import FORGOTTEN_AFTER, pause_left
+from volstore.registry.core.standbys.services import FORGOTTEN_AFTER
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.commands import DeregisterVolume
 

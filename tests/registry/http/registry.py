@@ -8,11 +8,11 @@ from dataclasses import replace
 from volstore.registry.api.events.buffer import EventBuffer
 from volstore.registry.api.volumes.watch import VolumeWatch
 from volstore.registry.core.acl.rows import Caller
-from volstore.registry.core.codec import Stamped, encode_checked
-from volstore.registry.core.commands import Command, check_known
+from volstore.registry.core.codec import Stamped
+from volstore.registry.core.commands import Command
 from volstore.registry.core.state import State
 from volstore.registry.core.store.errors import NoLeader
-from volstore.registry.core.store.levels import LEVEL, KnownMember
+from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.store.outcomes import Idempotency, Outcome, decode_outcome
 from volstore.registry.core.usage.board import Board
 from volstore.registry.core.usage.storage_board import StorageBoard
@@ -23,6 +23,7 @@ from volstore.registry.server.config.options import VERSION
 from volstore.registry.server.leader.duties import Leading, hear
 from volstore.registry.server.leader.heartbeats import Heartbeats, HeartbeatSettings
 from volstore.registry.server.leader.timekeeping import LogClock
+from volstore.registry.server.proposals import KnownMember, check_known, encode_checked
 from volstore.registry.server.watched_fsm import WatchedFsm
 
 SERVER = ServerView(

@@ -17,6 +17,7 @@ from volstore.registry.api.common.resource import Watched, immediate
 from volstore.registry.api.common.schemas import NAME
 from volstore.registry.api.common.views import View
 from volstore.registry.core.lifecycle.disks.lives import in_remade_namespace, volume_on
+from volstore.registry.core.nodes.naming import host_name
 from volstore.registry.core.replicas import access, checks, cures, replacing, tunnel
 from volstore.registry.core.replicas.commands import ReplaceCopy, UseCopy
 from volstore.registry.core.replicas.condition import CATCHING_UP, CURRENT, Condition, conditions
@@ -26,7 +27,7 @@ from volstore.registry.core.state import State
 from volstore.registry.core.store.errors import ApiError
 from volstore.registry.core.usage.storage_board import StorageBoard
 from volstore.registry.core.volumes.rows import Volume
-from volstore.registry.core.wording import for_people, host_name
+from volstore.registry.core.wording import for_people
 from volstore.registry.health.replicas.problems import is_being_made
 from volstore.registry.http import toolkit as http
 

@@ -8,8 +8,6 @@ from typing import NamedTuple
 
 from volstore.registry.core.nodes.own_disk import of_own_disks
 from volstore.registry.core.problem import KINDS, Problem
-from volstore.registry.core.replicas import room
-from volstore.registry.core.schedules.running import of_schedules
 from volstore.registry.core.state import State
 from volstore.registry.core.usage.board import Board
 from volstore.registry.core.usage.storage_board import StorageBoard
@@ -25,6 +23,7 @@ from volstore.registry.health.nodes.flapping import Flapping
 from volstore.registry.health.nodes.local_volumes import of_local_volumes
 from volstore.registry.health.replicas import check_problems, sick_hosts, tunnel_problems
 from volstore.registry.health.replicas import problems as copies
+from volstore.registry.health.replicas.pools import of_pools
 from volstore.registry.health.servers import problems as server_problems
 from volstore.registry.health.servers import registry_backups
 from volstore.registry.health.servers.lost_servers import of_lost_servers
@@ -41,7 +40,7 @@ from volstore.registry.health.storage.storages import Storage, storages
 from volstore.registry.health.volumes import began_empty, operations, writers
 from volstore.registry.health.volumes.group_locks import of_group_locks
 from volstore.registry.health.volumes.refused_uses import of_refused_uses
-from volstore.registry.health.volumes.schedules import doubtful_schedules, of_inconsistent_schedules
+from volstore.registry.health.volumes.schedules import doubtful_schedules, of_inconsistent_schedules, of_schedules
 
 
 @dataclass(frozen=True)
@@ -122,7 +121,7 @@ CHECKS = [
         lambda seen: tunnel_problems.of_all(seen.state, seen.now),
         lambda seen, volume: tunnel_problems.of_one(seen.state, volume, seen.now),
     ),
-    Check(lambda seen: room.of_pools(seen.state), lambda seen, volume: ()),
+    Check(lambda seen: of_pools(seen.state), lambda seen, volume: ()),
     Check(
         lambda seen: check_problems.of_all(seen.state), lambda seen, volume: check_problems.of_one(seen.state, volume)
     ),

@@ -14,9 +14,9 @@ from msgspec import Struct
 from volstore.protocol.volume_users import BACKUP_USER
 from volstore.registry.core.history import changes
 from volstore.registry.core.history.changes import Change, ClaimMoved
+from volstore.registry.core.nodes.naming import host_name
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Key
-from volstore.registry.core.wording import host_name
 
 FAILOVER = "failover"
 _KINDS = {

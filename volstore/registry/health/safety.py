@@ -6,8 +6,9 @@ so these rules may change without a feature level.
 
 from volstore.protocol.service_states import MAINTENANCE
 from volstore.protocol.volume_facts import NEVER_PAUSE
-from volstore.registry.core.failover import brakes
+from volstore.registry.core.failover.fencing import paused
 from volstore.registry.core.lifecycle.disks.lives import main_name
+from volstore.registry.core.nodes.naming import node_name
 from volstore.registry.core.replicas.condition import CURRENT, conditions
 from volstore.registry.core.standbys import inventories, queue
 from volstore.registry.core.standbys.rows import HOLDING, findings_of
@@ -17,7 +18,6 @@ from volstore.registry.core.volume_backups import catalogue
 from volstore.registry.core.volume_backups.rows import Plan, Repository, Saved
 from volstore.registry.core.volume_backups.settings import DAY, pause_of
 from volstore.registry.core.volumes.rows import Key, Volume
-from volstore.registry.core.wording import node_name
 from volstore.registry.health.backups.problems import is_overdue
 from volstore.registry.health.services.failover import would_be_fenced
 from volstore.registry.health.services.problems import all_volumes, manual_volume
@@ -82,7 +82,7 @@ def why_no_failover(state: State, service: Key) -> str:
         return "no standby could take over"
     if inventories.difference(state, first) or queue.why_held_back(state, first):
         return f"its next standby, {node_name(state, first.node_id)}, differs from the holder"
-    if brakes.paused(state):
+    if paused(state):
         return "failover is paused"
     if any(state.replicas.of(volume) is None for volume in volumes) and not would_be_fenced(state, holder):
         return "its host wouldn't be fenced: see volstore operator failover status"

@@ -2,6 +2,7 @@
 
 from tests.registry.core.acl.access import hashed, prepared
 from tests.registry.core.machine import Machine, grant_token
+from volstore.registry.api.acl.auth_methods import SECRET_MOVES, SECRET_UNKNOWN, with_kept_secret
 from volstore.registry.api.acl.policy_parser import parse_policy
 from volstore.registry.core.acl.commands import (
     ONE_TIME_LIFE,
@@ -14,15 +15,7 @@ from volstore.registry.core.acl.commands import (
     PutJobPolicy,
     ttl_of,
 )
-from volstore.registry.core.acl.methods import (
-    SECRET_MOVES,
-    SECRET_UNKNOWN,
-    DeleteAuthMethod,
-    LogIn,
-    PutAuthMethod,
-    PutBindingRule,
-    with_kept_secret,
-)
+from volstore.registry.core.acl.methods import DeleteAuthMethod, LogIn, PutAuthMethod, PutBindingRule
 from volstore.registry.core.acl.rows import AclPolicy, AclToken, GrantedToken, JobAcl, JobPolicy, MethodConfig
 from volstore.registry.core.acl.tables import ONE_FAMILY
 from volstore.registry.core.legacy.commands import PutAclTokenV1

@@ -18,7 +18,7 @@ from tests.registry.core.attachments.sharing import (
     use,
 )
 from tests.registry.core.machine import allocation
-from volstore.registry.core.attachments.claiming import listed_refusal
+from volstore.registry.api.volumes.early_refusals import listed_refusal
 from volstore.registry.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.registry.core.attachments.rows import UnexpectedMount
 from volstore.registry.core.attachments.tables import Attachments

@@ -54,10 +54,11 @@ from volstore.registry.core.nodes.commands import DeleteNode, PutNodePool, SetEl
 from volstore.registry.core.nodes.rows import Drain, FullFingerprint, NodeInfo, NodePool, ReportedNode
 from volstore.registry.core.restores.commands import RestorePiece
 from volstore.registry.core.state import State
-from volstore.registry.core.store.levels import LEVEL, KnownMember, lacking, too_old
+from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.store.snapshot import MAGIC
 from volstore.registry.core.volumes.cas import IfUnchanged
 from volstore.registry.core.volumes.commands import RegisterVolumes
+from volstore.registry.server.proposals import KnownMember, lacking, too_old
 
 OLD = KnownMember("s1", {"version": "0.1.0", "level": "8"})
 NEW = KnownMember("s2", {"version": "0.2.0", "level": "9"})

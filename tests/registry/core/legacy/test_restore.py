@@ -23,8 +23,8 @@ from volstore.registry.core.namespaces.rows import Namespace
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.nodes.rows import NodeInfo
 from volstore.registry.core.restores.commands import BeginRestore, RestorePiece
-from volstore.registry.core.restores.restored import set_up_waits
 from volstore.registry.core.volumes.rows import Capability, Volume
+from volstore.registry.health.restores.waits import set_up_waits
 
 MANAGED, PLAIN = ("m1", "m2"), ("n1", "n2")
 WRITER = Capability("single-node-writer", "file-system")

@@ -13,7 +13,7 @@ from tests.registry.core.legacy.machine import restored
 from volstore.registry.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.registry.core.attachments.rows import TargetState, UnexpectedMount, VolumeState
 from volstore.registry.core.nodes.commands import SetNodeStatus
-from volstore.registry.core.restores.restored import set_up_waits
+from volstore.registry.health.restores.waits import set_up_waits
 
 
 def test_after_a_backup_was_restored_hosts_say_first_what_they_have() -> None:

@@ -10,8 +10,8 @@ from tests.registry.core.standbys import KEY, MANY, claim, fleet, join, states, 
 from volstore.registry.core.attachments.commands import FenceNode
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.registry.core.claims.rows import WRITE
-from volstore.registry.core.restores.restored import waits
 from volstore.registry.core.standbys.commands import LeaveQueue
+from volstore.registry.health.restores.waits import waits
 
 
 @pytest.mark.parametrize("mode", ["single-node-writer", MANY])

@@ -4,6 +4,7 @@ from tests.registry.core.replicas.cluster import DISK, GIB, create, held, host, 
 from volstore.registry.core.replicas import replacing, room
 from volstore.registry.core.replicas.commands import ReplaceCopy
 from volstore.registry.core.replicas.reports import ReportPool
+from volstore.registry.health.replicas.pools import of_pools, warning
 
 MIB = 2**20
 
@@ -40,7 +41,7 @@ def test_only_a_pool_that_has_promised_too_much_is_named():
     machine = replicated()
     machine.done(ReportPool("p", "a", GIB, GIB))
     machine.done(ReportPool("p", "b", 2 * GIB, GIB))
-    assert room.warning(machine.state, machine.volume("v")) == ""
+    assert warning(machine.state, machine.volume("v")) == ""
     create(machine, "w", on="a,b")
-    assert "take 2048 MiB in a pool of 1024 MiB on a. A full" in room.warning(machine.state, machine.volume("w"))
-    assert [(one.node_id, one.is_notice) for one in room.of_pools(machine.state)] == [("a", True)]
+    assert "take 2048 MiB in a pool of 1024 MiB on a. A full" in warning(machine.state, machine.volume("w"))
+    assert [(one.node_id, one.is_notice) for one in of_pools(machine.state)] == [("a", True)]

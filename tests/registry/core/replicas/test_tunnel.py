@@ -29,10 +29,12 @@ from volstore.registry.core.cluster_commands import AdoptLevel
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.registry.core.replicas.commands import AskAboutCopy, RecallPair, ReplaceCopy, UseCopy
 from volstore.registry.core.replicas.tunnel import peers_of
-from volstore.registry.core.replicas.tunnel_moves import APART_SECONDS, BREAK_SECONDS, MoveIntoTunnel, next_move
+from volstore.registry.core.replicas.tunnel_moves import MoveIntoTunnel
 from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.health.replicas import problems, tunnel_problems
+from volstore.registry.health.replicas.tunnel_problems import BREAK_SECONDS
+from volstore.registry.server.leader.tunnel_moves import APART_SECONDS, next_move
 
 INSIDE = {copy_address("a"), copy_address("b")}
 OBSTACLES = {

@@ -19,6 +19,7 @@ from volstore.registry.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.registry.core.schedules.rows import OFF
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.volumes.rows import Volume
+from volstore.registry.health.restores import paused
 from volstore.registry.health.services.failover import of_failover
 
 DB = "default", "db"
@@ -146,7 +147,7 @@ def test_a_recovery_pauses_too(site):
     site.hosts_report()
     run_schedules(site, 2)
     assert len(names(site)) == 20
-    assert at_stake.problem(site.state).startswith("the cluster was recovered")
+    assert paused.problem(site.state).startswith("the cluster was recovered")
 
 
 def test_health_is_quiet_while_the_pause_holds_nothing_up(site):

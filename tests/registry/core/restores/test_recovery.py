@@ -20,7 +20,6 @@ from volstore.registry.core.commands import Command
 from volstore.registry.core.failover.commands import PauseFailover
 from volstore.registry.core.namespaces.commands import PutNamespace
 from volstore.registry.core.nodes.commands import ReportNode
-from volstore.registry.core.restores import restored
 from volstore.registry.core.restores.commands import (
     BeginRestore,
     ConfirmNodes,
@@ -31,6 +30,8 @@ from volstore.registry.core.restores.commands import (
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.registry.health.nodes import problems
+from volstore.registry.health.restores.lineage import is_own, lineage_of
+from volstore.registry.health.restores.waits import waits
 
 NO_CLOCK = -problems.MOUNT_SECONDS * SECOND
 """A date at which no mount counts as just begun."""
@@ -85,9 +86,9 @@ def test_an_old_claim_is_not_set_up_before_the_operator_has_checked(lose: Lose, 
     tell(machine, "n1")
     tell(machine, "n2")
     assert (old := row(machine)) is not None
-    assert "hosts-checked" in restored.waits(machine.state, old)
+    assert "hosts-checked" in waits(machine.state, old)
     machine.done(ConfirmNodes())
-    assert restored.waits(machine.state, old) == ""
+    assert waits(machine.state, old) == ""
     assert machine.state.attachments.hosts.rows["n1"].work_index == machine.state.index
 
 
@@ -128,15 +129,15 @@ def test_an_old_detach_waits_until_its_host_has_reported_that_the_disk_is_unstag
     release(machine, "a1")
     report(machine)
     (machine := lose(machine)).done(ConfirmNodes())
-    assert "node n1 hasn't said yet" in restored.waits(machine.state, row(machine))
+    assert "node n1 hasn't said yet" in waits(machine.state, row(machine))
     tell(machine, "n1", MOUNT)
-    assert "node n2 hasn't said yet" in restored.waits(machine.state, row(machine)), "its controller may be busy"
+    assert "node n2 hasn't said yet" in waits(machine.state, row(machine)), "its controller may be busy"
     tell(machine, "n2")
-    assert "node n1 has it again" in restored.waits(machine.state, row(machine))
+    assert "node n1 has it again" in waits(machine.state, row(machine))
     report(machine, staged=True)
-    assert "node n1 hasn't unmounted it" in restored.waits(machine.state, row(machine))
+    assert "node n1 hasn't unmounted it" in waits(machine.state, row(machine))
     report(machine)
-    assert restored.waits(machine.state, row(machine)) == ""
+    assert waits(machine.state, row(machine)) == ""
 
 
 def test_a_restore_does_not_end_the_wait() -> None:
@@ -200,10 +201,10 @@ def begun_at(date: int) -> Machine:
 
 def test_a_cluster_knows_its_backup_after_all_volumes_are_gone_and_not_that_of_its_twin() -> None:
     machine, twin = begun_at(SECOND), begun_at(2 * SECOND)
-    backup = restored.lineage_of(machine.restored().state)
+    backup = lineage_of(machine.restored().state)
     machine.done(DeregisterVolume("default", "v"))
-    assert restored.is_own(machine.state, backup)
-    assert not restored.is_own(twin.state, backup)
+    assert is_own(machine.state, backup)
+    assert not is_own(twin.state, backup)
 
 
 def test_a_cluster_with_a_foreign_backup_stays_itself_and_leaves_all_known_indexes_behind() -> None:
@@ -211,7 +212,7 @@ def test_a_cluster_with_a_foreign_backup_stays_itself_and_leaves_all_known_index
     new = moved(lost, begun_at(2 * SECOND)).restored()
     assert new.state.timers.origin == 2 * SECOND
     assert new.state.unbroken_since > 10**9
-    assert not restored.is_own(new.state, restored.lineage_of(lost.state))
+    assert not is_own(new.state, lineage_of(lost.state))
     assert moved(new, begun_at(3 * SECOND)).state.timers.origin == 3 * SECOND
 
 

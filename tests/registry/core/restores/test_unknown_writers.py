@@ -8,15 +8,16 @@ from tests.registry.core.machine import Machine
 from tests.registry.core.restores.helpers import MOUNT, backup_of, tell
 from volstore.registry.core.attachments.commands import FenceNode
 from volstore.registry.core.lifecycle.rows import FullDisk
-from volstore.registry.core.restores import inheriting, recovery, restored, unlisted
+from volstore.registry.core.restores import inheriting, recovery, unlisted
 from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery
-from volstore.registry.core.restores.restored import Lineage
 from volstore.registry.core.restores.rows import Ancestor
+from volstore.registry.health.restores.lineage import Lineage, is_own, lineage_of, unknown_hosts
+from volstore.registry.health.restores.waits import waits
 
 
 def test_a_backup_is_the_clusters_own_only_by_its_origin_or_by_a_volume_that_the_cluster_has_had():
     state = fleet().state
-    own = restored.lineage_of(state)
+    own = lineage_of(state)
     other_dates = {key: date + 1 for key, date in own.registered.items()}
     backups = (
         own,
@@ -24,7 +25,7 @@ def test_a_backup_is_the_clusters_own_only_by_its_origin_or_by_a_volume_that_the
         Lineage(own.hosts, own.registered, 7),
         Lineage(own.hosts, other_dates, 0),
     )
-    assert [restored.is_own(state, backup) for backup in backups] == [True, True, False, False]
+    assert [is_own(state, backup) for backup in backups] == [True, True, False, False]
 
 
 def test_only_a_backup_of_an_inherited_stretch_of_a_log_is_no_news():
@@ -38,11 +39,11 @@ def test_only_a_backup_of_an_inherited_stretch_of_a_log_is_no_news():
 
 def test_the_backup_of_another_cluster_waits_for_the_operator_and_for_each_host_that_it_does_not_know():
     machine, backup = fleet(), Lineage(frozenset({"n1"}), {}, 7)
-    assert "hosts_checked" in restored.unknown_hosts(Machine().state, backup, checked=False)
-    assert "hosts_checked" in restored.unknown_hosts(machine.state, Lineage(frozenset(), {}, 7), checked=False)
-    assert "n2 (up) hasn't said" in restored.unknown_hosts(machine.state, backup, checked=True)
+    assert "hosts_checked" in unknown_hosts(Machine().state, backup, checked=False)
+    assert "hosts_checked" in unknown_hosts(machine.state, Lineage(frozenset(), {}, 7), checked=False)
+    assert "n2 (up) hasn't said" in unknown_hosts(machine.state, backup, checked=True)
     report(machine, "n2")
-    assert restored.unknown_hosts(machine.state, backup, checked=True) == ""
+    assert unknown_hosts(machine.state, backup, checked=True) == ""
 
 
 def test_an_attach_from_before_a_recovery_waits_while_another_host_has_the_disk():
@@ -52,7 +53,7 @@ def test_an_attach_from_before_a_recovery_waits_while_another_host_has_the_disk(
     machine.done(ConfirmNodes())
     report(machine)
     tell(machine, "n2", MOUNT)
-    assert "node n2 has it" in restored.waits(machine.state, the(machine))
+    assert "node n2 has it" in waits(machine.state, the(machine))
     assert unlisted.may_have_any(machine.state, machine.state.attachments.host("n2"))
 
 
@@ -65,7 +66,7 @@ def test_a_detach_after_a_fence_waits_if_a_recovery_has_put_that_fence_in_doubt(
     machine.done(ConfirmNodes())
     report(machine, "n2")
     tell(machine, "n1", MOUNT)
-    assert "has it again" in restored.waits(machine.state, the(machine))
+    assert "has it again" in waits(machine.state, the(machine))
 
 
 def rebuilt_from(lost):

@@ -11,8 +11,8 @@ from volstore.hosts.node.reconcile.paths import Paths, VolumeKey
 from volstore.registry.core.attachments.rows import UnexpectedMount
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.registry.core.nodes.rows import NodeInfo
-from volstore.registry.core.restores.restored import waits
 from volstore.registry.core.restores.unlisted import may_have_more
+from volstore.registry.health.restores.waits import waits
 
 
 def after_a_restore(*, attaches: bool = False) -> Machine:

@@ -18,7 +18,6 @@ from tests.registry.http.registry import InProcessRegistry
 from volstore.registry.api.attachments import storage as storage_api
 from volstore.registry.api.health import catching_up, metrics
 from volstore.registry.api.health.report import health_view
-from volstore.registry.core.attachments import unreachable
 from volstore.registry.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.registry.core.notify.rows import WEBHOOK, Told
 from volstore.registry.core.problem import REST
@@ -35,6 +34,7 @@ from volstore.registry.health.backups import problems as backup_problems
 from volstore.registry.health.safety import has_recent_backup
 from volstore.registry.health.storage import ledgers, storages
 from volstore.registry.health.storage import problems as storage_problems
+from volstore.registry.health.volumes.unreachable import PLACES
 
 
 def compare_census(state):
@@ -334,7 +334,7 @@ async def test_many_requests_that_wait_for_the_census_take_one_slice_together(cl
 async def test_a_fault_in_a_sorting_ends_no_server_and_hides_no_volume(monkeypatch):
     registry = with_volumes(20)
     with monkeypatch.context() as patch:
-        patch.setattr(unreachable.PLACES, "group_of", lambda state, volume: 1 / 0)
+        patch.setattr(PLACES, "group_of", lambda state, volume: 1 / 0)
         assert not await catching_up.try_to_catch_up(registry)
     assert await catching_up.try_to_catch_up(registry)
     compare_census(registry.state)

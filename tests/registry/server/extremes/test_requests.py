@@ -13,6 +13,7 @@ from volstore.registry.core import codec
 from volstore.registry.core.lifecycle.commands import RenewLease
 from volstore.registry.core.store.errors import ApiError
 from volstore.registry.server.leader import usage_sharing
+from volstore.registry.server.proposals import encode_checked
 
 NUMBERS = (2**64, 2**64 - 1, -(2**63) - 1, 10**400, float("nan"), float("inf"), 1.7e308, -1, 0, 2**63 - 1)
 
@@ -56,7 +57,7 @@ async def test_no_number_in_any_body_fails_a_request_or_a_later_read(api):
 @pytest.mark.parametrize(("attempt", "words"), [(2**64, "must fit into 64 bits"), (1.5, "Expected `int`, got `float`")])
 def test_a_command_that_members_could_not_read_is_not_proposed(attempt, words):
     with pytest.raises(ApiError, match=words) as refused:
-        codec.encode_checked(codec.Stamped(1, RenewLease("id", attempt)))
+        encode_checked(codec.Stamped(1, RenewLease("id", attempt)))
     assert refused.value.status == 400
 
 

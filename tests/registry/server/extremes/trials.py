@@ -21,6 +21,7 @@ from volstore.registry.core.volume_backups.commands import RunBackups
 from volstore.registry.health import checks
 from volstore.registry.server.leader import duties, timekeeping
 from volstore.registry.server.leader.fencing import FencePlanner
+from volstore.registry.server.proposals import encode_checked
 
 FOLLOWING = 20
 """So many of the story's next commands follow an extreme command."""
@@ -61,7 +62,7 @@ def begin(api, step):
 def send(api, step, command):
     """Propose the command in the step's place, and return whether it was accepted."""
     try:
-        entry = codec.encode_checked(replace(step.stamped, command=command))
+        entry = encode_checked(replace(step.stamped, command=command))
     except ApiError:
         return False
     return decode_outcome(api.registry._machine.apply(entry)).status == 200
@@ -82,7 +83,7 @@ def go_on(api, step):
         sweep = duties.steps(registry.state, 1, running=True)
         for command in (AdvanceTime(registry.state.log_time, 1), RunSchedules(), RunBackups(), fence, *sweep):
             if command is not None:
-                registry._machine.apply(codec.encode_checked(replace(step.stamped, command=command)))
+                registry._machine.apply(encode_checked(replace(step.stamped, command=command)))
     observe(registry)
     digest = registry.state.digest()
     registry.restore()

@@ -25,7 +25,7 @@ from volstore.registry.core.facts.values import is_protected
 from volstore.registry.core.lifecycle.disks.lives import has_source, known_size
 from volstore.registry.core.lifecycle.rows import is_inconsistent
 from volstore.registry.core.nodes.declared import declared_on
-from volstore.registry.core.replicas import room
+from volstore.registry.core.nodes.naming import host_name
 from volstore.registry.core.replicas.condition import conditions
 from volstore.registry.core.replicas.cures import fence_frees
 from volstore.registry.core.state import State
@@ -35,8 +35,9 @@ from volstore.registry.core.usage.storage_board import StorageBoard
 from volstore.registry.core.volumes.census import Sorting
 from volstore.registry.core.volumes.queries import VolumeQuery
 from volstore.registry.core.volumes.rows import Key, Volume
-from volstore.registry.core.wording import absence, holder_words, host_name, users_behind
+from volstore.registry.core.wording import absence, holder_words, users_behind
 from volstore.registry.health.nodes.problems import is_lost, is_stuck
+from volstore.registry.health.replicas.pools import warning
 from volstore.registry.health.replicas.problems import is_being_made
 from volstore.registry.http import toolkit as http
 
@@ -313,7 +314,7 @@ def _of_volume(call: http.Call, key: Key, state: State) -> VolumeOverviewView:
         for holder in islice(_holders(volume, _attachments(state, volume)), MOST_HOLDERS)
     ]
     overview = overview_of(state, registry.usage, registry.storage, volume)
-    return VolumeOverviewView(holders=holders, overview=overview, pool_warning=room.warning(state, volume))
+    return VolumeOverviewView(holders=holders, overview=overview, pool_warning=warning(state, volume))
 
 
 class ListOverviews(http.AtOnce):

@@ -6,7 +6,6 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from volstore.registry.core.kept import bin, keeping
-from volstore.registry.core.kept.keeping import has_node_agent
 from volstore.registry.core.lifecycle.queue import operations
 from volstore.registry.core.lifecycle.rows import CLEAN_UP, DELETE, VolumeOperation
 from volstore.registry.core.restores import pause
@@ -37,12 +36,12 @@ def listed(state: State) -> list[AtStake]:
     return sorted({entry[:4]: entry for entry in found}.values())
 
 
-def _held(state: State) -> list[VolumeOperation]:
+def held_operations(state: State) -> list[VolumeOperation]:
     return [operation for operation in state.lifecycle.unfinished() if pause.holds(state, operation)]
 
 
 def _of_operations(state: State) -> Iterator[AtStake]:
-    for operation in _held(state):
+    for operation in held_operations(state):
         about = SNAPSHOT if operation.of_snapshot else DISK, operation.namespace, operation.volume_id
         if operation.kind == CLEAN_UP:
             yield AtStake(*about, operation.csi_name, f"operation {operation.id} removes what a failed call has left")
@@ -79,35 +78,11 @@ def _of_backups(state: State) -> Iterator[AtStake]:
                 yield AtStake(BACKUP, plan.namespace, plan.volume_id, saved.name, why)
 
 
-def problem(state: State) -> str:
-    """Return the text for the health report. It is "" if there is no pause, or nothing that the pause could hold up."""
-    why = pause.reason(state)
-    is_scheduled = any(row.schedule != OFF for row in state.schedules) or state.volume_backups.plans.next_due()
-    if not why or not (state.kept.next_due() or _held(state) or is_scheduled):
-        return ""
-    return (
-        f"{why}, so no snapshot is pruned, nor any backup, the bin doesn't expire and no clean-up runs: volstore "
-        "operator failover status lists what would be destroyed, and volstore operator failover resume ends the pause"
-    )
-
-
-def refused_claims(state: State) -> str:
-    """Return why claims are refused during the pause, or "" if they aren't, or if only node agents can ask for any."""
-    if not (why := pause.why_no_claims(state)):
-        return ""
-    has_other_callers = (
-        not state.attachments.used
-        or any(state.attachments.host(node.id) is None for node in state.nodes())
-        or any(not has_node_agent(state, plugin.id) for plugin in state.plugins())
-    )
-    return why if has_other_callers else ""
-
-
 def end_pause(state: State) -> None:
     """Let the operations and the bin go on. Each schedule prunes after its next snapshot."""
     if not pause.reason(state):
         return
-    plugins = sorted({operation.plugin_id for operation in _held(state)})
+    plugins = sorted({operation.plugin_id for operation in held_operations(state)})
     state.restore_pauses.remove("")
     for row in list(state.kept):
         if row.error == pause.WAITS:

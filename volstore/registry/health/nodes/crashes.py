@@ -7,10 +7,10 @@ from datetime import UTC, datetime
 from volstore.common.text import shortened
 from volstore.protocol.crashes import CRASH_REASON, CRASHED_AT, DAMAGED, TROUBLE
 from volstore.protocol.replicas import RESETS
+from volstore.registry.core.nodes.naming import host_name
 from volstore.registry.core.nodes.rows import reported
 from volstore.registry.core.problem import NOTICE, Problem, declare
 from volstore.registry.core.state import State
-from volstore.registry.core.wording import host_name
 
 DAYS = 7
 HOST_CRASHED = declare(

@@ -9,11 +9,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from volstore.common.text import command_line
+from volstore.registry.core.nodes.naming import node_argument, node_name
 from volstore.registry.core.problem import KINDS, Problem
 from volstore.registry.core.restores.restored import unchecked
 from volstore.registry.core.standbys.rows import HOLDING
 from volstore.registry.core.state import State
-from volstore.registry.core.wording import fence_command, node_argument, node_name, without_fence_advice
+from volstore.registry.core.wording import fence_command, without_fence_advice
 from volstore.registry.health.nodes.problems import (
     NODE_OFF,
     NODE_SILENT,

@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from volstore.common.text import command_line, shortened
 from volstore.protocol import phrases
 from volstore.protocol.service_states import RUNNING
-from volstore.registry.core.attachments import unreachable
 from volstore.registry.core.attachments.rows import (
     ATTACH,
     ATTACHING,
@@ -20,18 +19,21 @@ from volstore.registry.core.attachments.rows import (
 from volstore.registry.core.claims.holders import claims_of
 from volstore.registry.core.facts.values import advice
 from volstore.registry.core.host_volumes.rows import UNAVAILABLE, HostVolume
+from volstore.registry.core.nodes.naming import node_name
 from volstore.registry.core.nodes.plugins import needs_no_nodes
 from volstore.registry.core.nodes.rows import Node, Plugin, reported
 from volstore.registry.core.problem import IN_TEXT, NOTICE, OF_HOST, PROBLEM, Problem, declare, label
 from volstore.registry.core.replicas.cures import fence_frees
-from volstore.registry.core.restores.restored import silence, unchecked, waits
+from volstore.registry.core.restores.restored import silence, unchecked
 from volstore.registry.core.standbys.rows import WAITING
 from volstore.registry.core.standbys.states import desired_state
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Key, Volume
-from volstore.registry.core.wording import absence, for_people, node_name, obstacle_of
+from volstore.registry.core.wording import absence, for_people, obstacle_of
+from volstore.registry.health.restores.waits import waits
 from volstore.registry.health.services.problems import is_being_stopped
 from volstore.registry.health.volumes.operations import OPERATION_FAILS
+from volstore.registry.health.volumes.unreachable import UnreachableVolumes, of_all, of_one
 
 FAILURES = 3
 """After this many failures in a row, an attach or detach is reported as a problem."""
@@ -165,13 +167,13 @@ def of_volumes_nodes(state: State, volume: Volume) -> Iterator[Problem]:
 def of_plugins(state: State) -> Iterator[Problem]:
     for _, plugin in sorted(state.plugin_rows().items()):
         yield from _of_plugin(state, plugin)
-    yield from _unreachable(unreachable.of_all(state))
+    yield from _unreachable(of_all(state))
 
 
 def of_volumes_plugin(state: State, volume: Volume) -> Iterator[Problem]:
     if (plugin := state.plugin_row(volume.plugin_id)) is not None:
         yield from _of_plugin(state, plugin)
-    yield from _unreachable(unreachable.of_one(state, volume))
+    yield from _unreachable(of_one(state, volume))
 
 
 def of_mounts(state: State, now: int) -> Iterator[Problem]:
@@ -249,7 +251,7 @@ def _some_volumes(first: Sequence[Key], number: int) -> str:
     return f"volume {names}" if number == 1 else f"{number} volumes ({names})"
 
 
-def _unreachable(found: Iterable[unreachable.UnreachableVolumes]) -> Iterator[Problem]:
+def _unreachable(found: Iterable[UnreachableVolumes]) -> Iterator[Problem]:
     for plugin_id, first, number, why, node_id in found:
         about = first[0] if number == 1 else ("", "")
         text = f"no node can mount {_some_volumes(first, number)}: {why}"

@@ -5,12 +5,13 @@ from collections.abc import Iterable, Iterator
 from volstore.protocol.tunnel import BLOCKED, FAULT, FIREWALL_CURE, KEY
 from volstore.protocol.volume_users import listed
 from volstore.registry.core.lifecycle.disks.lives import volume_on
+from volstore.registry.core.nodes.naming import host_name
 from volstore.registry.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
-from volstore.registry.core.replicas import tunnel, tunnel_moves
+from volstore.registry.core.replicas import condition, tunnel, tunnel_moves
 from volstore.registry.core.replicas.rows import ReplicatedDisk
+from volstore.registry.core.replicas.tunnel_moves import is_well
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Volume
-from volstore.registry.core.wording import host_name
 
 UNENCRYPTED = declare(
     "copies-unencrypted", PROBLEM, "A volume's copies meet in plain text, and can't move into the tunnel.", IN_TEXT
@@ -19,6 +20,9 @@ AWAIT_TUNNEL = declare(
     "copies-await-tunnel", NOTICE, "A volume's copies meet in plain text, and are about to move by themselves.", IN_TEXT
 )
 TUNNEL_DOWN = declare("tunnel-down", PROBLEM, "The tunnel between the hosts of a volume doesn't work.", IN_TEXT)
+BREAK_SECONDS = 120
+"""For so long after a move, it is no problem that the copies haven't met again, or that one is catching up."""
+_OF_A_BREAK = ("", condition.UNCONNECTED, condition.FROZEN)
 
 
 def obstacle(state: State, first: str, second: str) -> str:
@@ -74,8 +78,8 @@ def _trouble(state: State, row: ReplicatedDisk, first: str, second: str, now: in
         return UNENCRYPTED, ""  # The host that is away is a problem of its own.
     if sick := tunnel_moves.unwritable_hosts(state, row):
         return UNENCRYPTED, f"the own disk of {host_name(state, sick[0])} takes no writes. Mend that problem first"
-    held_up_by = tunnel_moves.held_up_by(state)
-    if held_up_by is not None and not tunnel_moves.is_moving(state, held_up_by, now):
+    held_up_by = held_up_by(state)
+    if held_up_by is not None and not is_moving(state, held_up_by, now):
         return UNENCRYPTED, (
             "volumes move into the tunnel one at a time, and the volume that has moved last lacks its second copy. "
             "Mend that volume's problem first"
@@ -83,3 +87,21 @@ def _trouble(state: State, row: ReplicatedDisk, first: str, second: str, now: in
     if not tunnel_moves.is_well(state, row):
         return UNENCRYPTED, "a volume moves into the tunnel by itself as soon as both of its copies are current"
     return AWAIT_TUNNEL, "volumes move into the tunnel by themselves, one at a time"
+
+
+def _has_only_a_break(state: State, row: ReplicatedDisk) -> bool:
+    return not is_well(state, row) and all(one.cause in _OF_A_BREAK for one in condition.conditions(state, row))
+
+
+def is_moving(state: State, row: ReplicatedDisk, now: int) -> bool:
+    """Whether the disk is in the short break of its move. `now` is a date, in nanoseconds since 1970."""
+    last = state.replicas.last_move.get("")
+    is_recent = last is not None and last.disk == row.key and abs(now - last.date) < BREAK_SECONDS * 10**9
+    return is_recent and _has_only_a_break(state, row)
+
+
+def held_up_by(state: State) -> ReplicatedDisk | None:
+    """Return the disk that has moved last, if its copies haven't met again although their hosts and disks work."""
+    last = state.replicas.last_move.get("")
+    row = None if last is None else state.replicas.get(last.disk)
+    return row if row is not None and _has_only_a_break(state, row) else None

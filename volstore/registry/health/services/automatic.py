@@ -8,8 +8,9 @@ from volstore.protocol.service_states import RUNNING
 from volstore.protocol.volume_users import CONTAINER, listed
 from volstore.registry.core.claims.rows import Claim
 from volstore.registry.core.failover.rules import is_automatic
+from volstore.registry.core.nodes.naming import node_name
 from volstore.registry.core.problem import IN_TEXT, PROBLEM, Problem, declare, label
-from volstore.registry.core.refused.waiting import could_mount, standing_by
+from volstore.registry.core.refused.waiting import could_mount, is_current
 from volstore.registry.core.replicas.cures import lacks_a_copy
 from volstore.registry.core.standbys import inventories, queue
 from volstore.registry.core.standbys.one_writer import writing_nodes
@@ -17,7 +18,7 @@ from volstore.registry.core.standbys.rows import HOLDING
 from volstore.registry.core.standbys.states import desired_state
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Key, Volume
-from volstore.registry.core.wording import holder_words, node_name, users_behind
+from volstore.registry.core.wording import holder_words, users_behind
 from volstore.registry.health.services.problems import HAND_OVER_SECONDS, NO_STANDBY, set_manual
 
 SEVERAL_WRITERS = declare("several-writers", PROBLEM, "Two hosts write an automatic volume.", IN_TEXT)
@@ -71,3 +72,13 @@ def _is_alone(state: State, volume: Volume, claim: Claim, waiting: Collection[st
     if any(user.kind == CONTAINER and _SWARM_TASK.fullmatch(user.name) for user in users_behind(state, claim)):
         waiting = state.replicas.node_ids() if state.replicas.of(volume) else state.failover.devices.rows
     return not any(could_mount(state, volume, id) for id in waiting if id != claim.node_id)
+
+
+def standing_by(state: State) -> dict[Key, set[str]]:
+    """Return, for each volume, the nodes on which a container or mount would start if the volume's holder left."""
+    found: dict[Key, set[str]] = {}
+    for report in state.refused_uses:
+        for use in report.uses if is_current(state, report) else ():
+            if not use.user:
+                found.setdefault((use.namespace, use.volume_id), set()).add(report.node_id)
+    return found

@@ -9,15 +9,17 @@ from collections.abc import Iterator
 from volstore.common.text import command_line
 from volstore.registry.core.attachments.operations import attaches
 from volstore.registry.core.failover import brakes, demand, devices, fencing
-from volstore.registry.core.failover.brakes import paused
+from volstore.registry.core.failover.brakes import counted_hosts, too_many_silent
+from volstore.registry.core.failover.fencing import paused
 from volstore.registry.core.failover.rows import BROKEN, STALLED, STOPPED
-from volstore.registry.core.failover.rules import can_execute, counted_hosts, needing_a_fence, too_many_silent
+from volstore.registry.core.failover.rules import can_execute, needing_a_fence
 from volstore.registry.core.nodes.executors import can_call
 from volstore.registry.core.problem import IN_TEXT, PROBLEM, Problem, declare
-from volstore.registry.core.restores import at_stake
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Volume
 from volstore.registry.core.wording import for_people, power_off_advice
+from volstore.registry.health.restores.paused import problem, refused_claims
+from volstore.registry.health.services.fence_devices import device_problem
 
 FAILOVER_PAUSED = declare(
     "failover-paused", PROBLEM, "Automatic failover is paused, or claims are refused after a restore.", IN_TEXT
@@ -31,11 +33,11 @@ DELETES_PAUSED = declare("deletes-paused", PROBLEM, "Pruning, the bin and clean-
 
 def of_failover(state: State) -> Iterator[Problem]:
     """Yield all problems of failover."""
-    if why := at_stake.refused_claims(state):
+    if why := refused_claims(state):
         yield Problem(FAILOVER_PAUSED, why)
     elif (state.failover.devices or state.replicas) and (why := paused(state)):
         yield Problem(FAILOVER_PAUSED, f"failover is paused ({why}): volstore operator failover resume")
-    if text := at_stake.problem(state):
+    if text := problem(state):
         yield Problem(DELETES_PAUSED, text)
     for id in counted_hosts(state):
         volumes = needing_a_fence(state, id)
@@ -47,7 +49,7 @@ def of_failover(state: State) -> Iterator[Problem]:
     for id, text in (*_next_failure(state), *_agent_problems(state)):
         yield Problem(FENCE_DEVICE, for_people(state, text), id)
     for device in state.failover.devices:
-        if why := devices.device_problem(state, device):
+        if why := device_problem(state, device):
             text = f"the fence device of node {device.node_id} wouldn't work: {why}"
             yield Problem(FENCE_DEVICE, for_people(state, text), device.node_id)
 
@@ -56,7 +58,7 @@ def would_be_fenced(state: State, node_id: str) -> bool:
     """Whether a fence would free the node's automatic volumes if its host died now."""
     device = state.failover.devices.get(node_id)
     return device is not None and not (
-        devices.device_problem(state, device)
+        device_problem(state, device)
         or _would_fail(state, node_id, needing_a_fence(state, node_id))
         or any(_next_failure(state))
         or brakes.many_switched_off(state, state.log_time)

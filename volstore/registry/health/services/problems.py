@@ -12,9 +12,10 @@ from volstore.protocol.volume_users import listed
 from volstore.protocol.work import EMPTY, PLACES_CURE
 from volstore.registry.core.failover.rules import is_automatic
 from volstore.registry.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.registry.core.nodes.naming import node_name
 from volstore.registry.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label, per_namespace
 from volstore.registry.core.replicas.cures import gathering, installing, lacks_a_copy
-from volstore.registry.core.standbys import inventories, queue, sickness
+from volstore.registry.core.standbys import inventories, queue, rows, sickness
 from volstore.registry.core.standbys.rows import (
     HOLDING,
     FullService,
@@ -29,18 +30,11 @@ from volstore.registry.core.standbys.rows import (
     remarks_of,
     standing_of,
 )
-from volstore.registry.core.standbys.services import KEEPS_FAILING, recent_failures
+from volstore.registry.core.standbys.services import recent_failures
 from volstore.registry.core.standbys.states import desired_state, service_command
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Key, Volume
-from volstore.registry.core.wording import (
-    absence,
-    named_obstacle,
-    node_name,
-    obstacle_of,
-    power_off_advice,
-    without_old_releases,
-)
+from volstore.registry.core.wording import absence, named_obstacle, obstacle_of, power_off_advice, without_old_releases
 from volstore.registry.health.replicas.sick_hosts import switching_off
 
 SERVICE_DOWN = declare("service-down", PROBLEM, "A service should run, and doesn't work.", IN_TEXT)
@@ -104,6 +98,8 @@ LONG_MAINTENANCE = declare(
 )
 HAND_OVER_SECONDS = 30
 """How long a service may be without a holder, or take to start, before that is a problem."""
+KEEPS_FAILING = 3
+"""From this many failures in a row on, a service is reported as failing, and its starts may be delayed."""
 
 
 def of_services(state: State, now: int) -> Iterator[Problem]:
@@ -300,7 +296,7 @@ def _of_standbys(state: State, key: Key, holder: Standby, rows: list[Standby], *
                     f"{service_command('stop', key)} and {service_command('start', key)}"
                 )
             yield Problem(STANDBY_DIFFERS, text, row.node_id, "", *key)
-        elif not obstacle and inventories.is_untried(state, row):
+        elif not obstacle and is_untried(state, row):
             where = {} if key[0] == DEFAULT_NAMESPACE else {"namespace": key[0]}
             text = (
                 f"node {host} hasn't yet run {name} with its present command, or its last start has failed, so it may "
@@ -367,3 +363,12 @@ def _why_alone(state: State, service: Key, rows: list[Standby]) -> str:
     if not obstacles:
         return f"it has no standby; {installing(state, service, 'another host')}"
     return f"no standby could take the volume ({'; '.join(obstacles[:3])})"
+
+
+def is_untried(state: State, row: rows.Standby) -> bool:
+    """Whether the standby has yet to serve with its present command, or hasn't served at its last start. Only a start
+    shows a missing file."""
+    service, command = state.standbys.service((row.namespace, row.volume_id)), rows.findings_of(row).command
+    return bool(command) and not (
+        isinstance(service, rows.CheckedService) and service.served.get(row.node_id) == command
+    )

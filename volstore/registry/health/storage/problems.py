@@ -13,23 +13,16 @@ from volstore.registry.core.facts.values import advice
 from volstore.registry.core.lifecycle.disks import lives
 from volstore.registry.core.lifecycle.rows import VolumeSnapshot, newest_sound
 from volstore.registry.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.registry.core.nodes.naming import node_name
 from volstore.registry.core.problem import IN_TEXT, MOST_WORDED, NOTICE, PROBLEM, REST, Problem, declare
+from volstore.registry.core.replicas.room import FULL
 from volstore.registry.core.schedules.rows import OFF
 from volstore.registry.core.schedules.running import NEWEST_KEPT
 from volstore.registry.core.state import State
-from volstore.registry.core.usage.storage_board import (
-    FULL,
-    GROUP_METADATA,
-    INODES,
-    NEARLY_FULL,
-    POOL_METADATA,
-    SPACE,
-    Limit,
-)
+from volstore.registry.core.usage.storage_board import GROUP_METADATA, INODES, NEARLY_FULL, POOL_METADATA, SPACE, Limit
 from volstore.registry.core.volume_backups import catalogue
 from volstore.registry.core.volumes import census
 from volstore.registry.core.volumes.rows import Volume
-from volstore.registry.core.wording import node_name
 from volstore.registry.health.storage import ledgers, storages
 
 STORAGE_NEARLY_FULL = declare("storage-nearly-full", NOTICE, "A storage is 80% full.", IN_TEXT, is_warning=True)

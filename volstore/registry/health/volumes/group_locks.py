@@ -4,9 +4,10 @@ from collections.abc import Iterator
 
 from volstore.registry.core.group_locks import granting
 from volstore.registry.core.group_locks.rows import Ticket
+from volstore.registry.core.nodes.naming import node_name
 from volstore.registry.core.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.registry.core.state import State
-from volstore.registry.core.wording import absence, for_people, node_name
+from volstore.registry.core.wording import absence, for_people
 
 LOCK_STUCK = declare("turn-stuck", PROBLEM, "A host doesn't finish its change of a shared volume group.", IN_TEXT)
 LONG_MINUTES = 2
@@ -21,7 +22,7 @@ def obstacle(state: State, ticket: Ticket) -> str:
     """Return why a ticket isn't granted yet, or "" if it is granted."""
     if ticket.granted:
         return ""
-    if holders := granting.holders_of(state, ticket.group):
+    if holders := holders_of(state, ticket.group):
         return f"node {node_name(state, holders[0].node_id)} has the turn"
     return for_people(state, granting.unknown_holder(state))
 
@@ -48,3 +49,9 @@ def _why_stuck(state: State, ticket: Ticket, now: int) -> str:
         f"{effect} elsewhere: if blkdiscard runs there, it is erasing a large volume, and the turn ends by itself; "
         "otherwise restore that host's way to the storage, or reboot the host"
     )
+
+
+def holders_of(state: State, group: str) -> list[Ticket]:
+    """Return the granted tickets of a group. There can be several only after a recovery, and then at most one of them
+    is really in use."""
+    return [ticket for ticket in state.tickets if ticket.group == group and ticket.granted]

@@ -5,9 +5,9 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from volstore.registry.core.lifecycle.disks import lives
-from volstore.registry.core.lifecycle.rows import is_inconsistent
+from volstore.registry.core.lifecycle.rows import SECOND, is_inconsistent
 from volstore.registry.core.namespaces.rows import DEFAULT_NAMESPACE
-from volstore.registry.core.problem import IN_TEXT, NOTICE, Problem, declare
+from volstore.registry.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare
 from volstore.registry.core.schedules.rows import OFF, VolumeSchedule
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.census import Sorting
@@ -21,6 +21,14 @@ SNAPSHOTS_INCONSISTENT = declare(
     is_warning=True,
 )
 _IN_A_ROW = 3
+GRACE = 10 * SECOND
+"""Health reports a snapshot as late once it has run for the schedule's period plus this margin."""
+SCHEDULE_FAILS = declare(
+    "schedule-fails",
+    PROBLEM,
+    "Scheduled snapshots fail or are late.",
+    "Mend the cause, and the schedule goes on by itself.",
+)
 
 
 def _is_inconsistent(state: State, row: VolumeSchedule) -> bool:
@@ -58,3 +66,20 @@ def of_inconsistent_schedules(state: State, rows: Iterable[VolumeSchedule | None
                 "or rely on its backups, which pause the writers: see `volstore volume backup schedule --help`"
             )
             yield Problem(SNAPSHOTS_INCONSISTENT, text, "", "", row.namespace, row.volume_id)
+
+
+def trouble(state: State, row: VolumeSchedule) -> str:
+    """Say what is wrong with the schedule. The result is empty if nothing is wrong."""
+    if row.schedule == OFF:
+        return ""
+    if row.taking and state.log_time - row.begun > row.schedule.every + GRACE:
+        return f"its snapshot is late: operation {row.taking} has run for more than a period"
+    return f"its last snapshot failed: {row.error}" if row.error else row.pruning_error
+
+
+def of_schedules(state: State, rows: Iterable[VolumeSchedule | None]) -> Iterator[Problem]:
+    for row in rows:
+        if row is not None and (why := trouble(state, row)):
+            name = row.volume_id if row.namespace == DEFAULT_NAMESPACE else row.id
+            text = f"the snapshot schedule of volume {name} doesn't work: {why}"
+            yield Problem(SCHEDULE_FAILS, text, "", "", row.namespace, row.volume_id)
