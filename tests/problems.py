@@ -1,10 +1,10 @@
 """Runs the list of checks on a bare state."""
 
 from volstore.registry.api.health.report import limited
-from volstore.registry.core.usage.board import Board
-from volstore.registry.core.usage.storage_board import StorageBoard
 from volstore.registry.health import checks
 from volstore.registry.health.nodes.flapping import Flapping
+from volstore.registry.health.storage.board import Board
+from volstore.registry.health.storage.storage_board import StorageBoard
 from volstore.registry.server.notify.deciding import News, Trouble
 from volstore.registry.server.notify.messages import message_of
 

@@ -29,9 +29,9 @@ from volstore.registry.api.operator.cluster import metrics_route, monitor_route
 from volstore.registry.api.operator.endpoints import operator_routes
 from volstore.registry.api.unsupported import why_not
 from volstore.registry.core.state import State
-from volstore.registry.core.store.errors import ApiError
-from volstore.registry.core.usage.board import Board
-from volstore.registry.core.usage.storage_board import StorageBoard
+from volstore.registry.health.storage.board import Board
+from volstore.registry.health.storage.storage_board import StorageBoard
+from volstore.registry.http.errors import ApiError
 from volstore.registry.http.server.request_metrics import RequestFigures
 from volstore.registry.http.server.router import Router
 from volstore.tls.certificates import Role, create_authority, role_name

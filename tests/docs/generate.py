@@ -18,10 +18,10 @@ from volstore.metrics import Figures, families
 from volstore.protocol import refusals
 from volstore.registry.api.attachments import storage, usage
 from volstore.registry.api.health import metrics as health
-from volstore.registry.core.problem import KINDS, NOTICE, PROBLEM
-from volstore.registry.core.usage.board import Board
-from volstore.registry.core.usage.storage_board import SPACE, Limit, Report, StorageBoard
+from volstore.registry.health.problem import KINDS, NOTICE, PROBLEM
 from volstore.registry.health.servers.status import PeerView, ServerStatus, ServerView
+from volstore.registry.health.storage.board import Board
+from volstore.registry.health.storage.storage_board import SPACE, Limit, Report, StorageBoard
 from volstore.registry.http.limits.capacity import Admission, Outgoing
 from volstore.registry.http.limits.scheduler import Scheduler
 from volstore.registry.http.server.request_metrics import RequestFigures

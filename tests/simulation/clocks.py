@@ -21,8 +21,8 @@ from volstore.registry.core.codec import Stamped, decode
 from volstore.registry.core.commands import Command
 from volstore.registry.core.nodes.commands import DeleteNode, ReportNode, SetNodeStatus, SweepNode
 from volstore.registry.core.store import logtime, outcomes
-from volstore.registry.core.store.errors import ApiError
 from volstore.registry.core.store.outcomes import Outcome, decode_outcome
+from volstore.registry.http.errors import ApiError
 from volstore.registry.server.leader import timekeeping
 
 if TYPE_CHECKING:

@@ -10,8 +10,8 @@ from tests.registry.server.leader.sweep import abandoned
 from volstore.registry.core.codec import Stamped, encode
 from volstore.registry.core.commands import Command
 from volstore.registry.core.state import State
-from volstore.registry.core.store.errors import NoLeader
 from volstore.registry.core.store.outcomes import Outcome, decode_outcome
+from volstore.registry.http.errors import NoLeader
 from volstore.registry.http.server.registry import ClusterView, Registry
 from volstore.registry.server.cluster_admin import _server_view
 from volstore.registry.server.leader.timekeeping import LogClock, Timekeeper

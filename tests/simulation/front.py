@@ -16,7 +16,7 @@ from cluster import api as cluster
 from cluster.log import ReplicatedLog
 from volstore.registry.api.volumes.views import VolumeRenderer
 from volstore.registry.core.state import State
-from volstore.registry.core.store.errors import NoLeader
+from volstore.registry.http.errors import NoLeader
 from volstore.registry.http.json.parameters import Parameters
 from volstore.registry.http.json.replies import Reply
 from volstore.registry.http.limits.capacity import WaitersOfCallers

@@ -9,7 +9,7 @@ import pytest
 
 from cluster.sealing import KEY_BYTES, Keyring
 from volstore.common.quorum import majority
-from volstore.registry.core.store.errors import ApiError
+from volstore.registry.http.errors import ApiError
 from volstore.registry.http.server.registry import Registry
 from volstore.registry.server.leader import cluster_keys
 from volstore.registry.server.leader.cluster_keys import KeySharing, opened

@@ -16,7 +16,7 @@ from tests.simulation.loop import NodeLoop
 from tests.simulation.machine import EPOCH
 from tests.simulation.network import Host
 from tests.simulation.verdicts import verdict_on_end
-from volstore.registry.core.store.errors import ApiError
+from volstore.registry.http.errors import ApiError
 from volstore.registry.server.server import WatchedFsm
 
 if TYPE_CHECKING:

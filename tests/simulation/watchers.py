@@ -13,7 +13,7 @@ from volstore.registry.api.claims import allocations
 from volstore.registry.api.nodes import endpoints as nodes
 from volstore.registry.api.nodes import plugins
 from volstore.registry.api.volumes import endpoints as volumes
-from volstore.registry.core.store.errors import ApiError
+from volstore.registry.http.errors import ApiError
 from volstore.registry.http.json.parameters import WAIT_JITTER, Parameters
 from volstore.registry.http.json.replies import Reply
 from volstore.registry.http.server.declaration import Read

@@ -15,7 +15,7 @@ from tests.simulation.server import Lost, Server
 from tests.simulation.watchers import Watchers
 from volstore.drill.checks.linearizability import Operation, TooManyStates, linearizable, register
 from volstore.registry.api.volumes import endpoints as volumes
-from volstore.registry.core.store.errors import ApiError
+from volstore.registry.http.errors import ApiError
 
 if TYPE_CHECKING:
     from tests.simulation.world import World

@@ -10,8 +10,8 @@ import click
 import pytest
 
 from volstore.cli import volstore
-from volstore.registry.core.problem import KINDS, Problem
 from volstore.registry.health import checks
+from volstore.registry.health.problem import KINDS, Problem
 from volstore.terminal.names import SECOND_NAMES
 
 SOURCE = Path(checks.__file__).parents[2]

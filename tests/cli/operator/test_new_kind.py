@@ -13,10 +13,8 @@ from tests.problems import seen
 from tests.registry.core.attachments.helpers import fleet
 from volstore.cli.volumes import overview
 from volstore.registry.api.health import metrics
-from volstore.registry.core import problem
 from volstore.registry.core.state import State
-from volstore.registry.core.volumes import census
-from volstore.registry.health import checks
+from volstore.registry.health import census, checks, problem
 
 GUIDE = Path(__file__).parents[3] / "docs/contributing/recipes.md"
 

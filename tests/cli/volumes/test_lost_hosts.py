@@ -24,12 +24,12 @@ from volstore.registry.core.claims.commands import ClaimVolume
 from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.nodes.removal import RemoveLostNode, RemoveNode
-from volstore.registry.core.problem import Problem
 from volstore.registry.core.replicas.commands import AskAboutCopy, RecallPair
 from volstore.registry.core.replicas.reports import ReportPool
 from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.standbys.commands import JoinQueue
 from volstore.registry.health.nodes.problems import of_mounts
+from volstore.registry.health.problem import Problem
 from volstore.registry.health.servers.problems import SERVER
 
 

@@ -12,7 +12,7 @@ from tests.process.agents import until
 from tests.registry.http.conftest import Api
 from tests.registry.http.guarded import DENIED, MANAGEMENT, client, served, with_token
 from volstore.registry.api import history
-from volstore.registry.core.history import reading
+from volstore.registry.api.volumes import histories
 from volstore.registry.core.history.commands import BoundHistory
 from volstore.registry.core.history.table import HistoryBounds
 from volstore.registry.core.legacy.commands import RestoreBackupV2
@@ -289,7 +289,7 @@ async def test_a_page_of_all_changes_reads_only_the_histories_on_it(api, monkeyp
     for context in ("1", "2"):
         for number in range(40):
             await api.register(f"v{number:02}", Context={"a": context})
-    read, own_changes = [], reading.own_changes
-    monkeypatch.setattr(reading, "own_changes", lambda state, key: read.append(key) or own_changes(state, key))
+    read, own_changes = [], histories.own_changes
+    monkeypatch.setattr(histories, "own_changes", lambda state, key: read.append(key) or own_changes(state, key))
     status, _, page = await api.get(f"/v1/volumes/history?per_page=5{query}")
     assert (status, len(page), len(read)) == (200, 5, 6)

@@ -22,6 +22,7 @@ from tests.registry.core.machine import Machine, allocation, node, put_node, set
 from volstore.registry.api.events.summaries import change_words
 from volstore.registry.api.failover.work import fencing_view
 from volstore.registry.api.operator.causes import causes_of
+from volstore.registry.api.volumes.histories import changes_of
 from volstore.registry.backup.differences import differences
 from volstore.registry.core.attachments.commands import FenceNode, ReportOutcome
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
@@ -41,7 +42,6 @@ from volstore.registry.core.failover.fencing import paused
 from volstore.registry.core.failover.rows import OFF_SECONDS, STATUS_SECONDS
 from volstore.registry.core.failover.rules import is_automatic
 from volstore.registry.core.history.changes import undone
-from volstore.registry.core.history.reading import changes_of
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery
 from volstore.registry.core.standbys.commands import JoinQueue

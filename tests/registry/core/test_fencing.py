@@ -12,8 +12,7 @@ from volstore.registry.core.attachments.commands import FenceNode, ReportAttachm
 from volstore.registry.core.attachments.rows import UnexpectedMount
 from volstore.registry.core.claims.commands import ClaimVolume
 from volstore.registry.core.claims.rows import WRITE
-from volstore.registry.core.failover import brakes, devices, fencing
-from volstore.registry.core.failover.brakes import too_many_silent
+from volstore.registry.core.failover import devices, fencing
 from volstore.registry.core.failover.commands import (
     AssignCheckers,
     BeginFence,
@@ -30,6 +29,8 @@ from volstore.registry.core.failover.rows import BROKEN, DUE, SHUT_DOWN, STOPPED
 from volstore.registry.core.failover.rules import can_execute
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.restores.commands import NoteRecovery
+from volstore.registry.health.services import brakes
+from volstore.registry.health.services.brakes import too_many_silent
 
 DOWN, BACK = SetNodeStatus("a", "down"), SetNodeStatus("a", "ready")
 SECOND = 10**9

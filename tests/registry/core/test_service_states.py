@@ -31,10 +31,10 @@ from volstore.registry.core.failover.commands import SetFailover
 from volstore.registry.core.kept.bin import delete_volume
 from volstore.registry.core.nodes.commands import SetNodeStatus, UpdateDrain
 from volstore.registry.core.nodes.rows import Drain
-from volstore.registry.core.replicas.cures import fence_frees
 from volstore.registry.core.standbys.commands import JoinQueueAsJob, JoinQueueWithOthers, LeaveQueue, MoveVolume
 from volstore.registry.core.standbys.owner import ForgetServiceVolume, SetServiceState
 from volstore.registry.core.volumes.commands import DeregisterVolume
+from volstore.registry.health.replicas.cures import fence_frees
 from volstore.registry.health.safety import why_no_failover
 from volstore.registry.health.services.problems import without_failover
 

@@ -8,11 +8,11 @@ from tests.problems import of_registry, of_volume
 from tests.registry.core.attachments.helpers import fleet, release, report, take
 from volstore.registry.api.attachments.usage import families
 from volstore.registry.api.events.summaries import change_words
+from volstore.registry.api.volumes.histories import as_of, changes_of
 from volstore.registry.core.attachments.rows import Condition
-from volstore.registry.core.history.reading import as_of, changes_of
-from volstore.registry.core.usage.board import KEPT_SECONDS, MOST_AT_ONCE, Board, Usage
 from volstore.registry.core.usage.commands import ReportConditions
 from volstore.registry.health.nodes.problems import VOLUME_ABNORMAL
+from volstore.registry.health.storage.board import KEPT_SECONDS, MOST_AT_ONCE, Board, Usage
 
 KEY = ("p", "ext-v", "n1")
 

@@ -19,10 +19,10 @@ from volstore.registry.core.lifecycle.commands import ReportCall
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.standbys.commands import JoinQueue
-from volstore.registry.core.usage.board import Usage
 from volstore.registry.core.volume_backups.commands import BackUpVolume
 from volstore.registry.health.checks import of_cluster, of_volume, without_notices
 from volstore.registry.health.servers.problems import Report
+from volstore.registry.health.storage.board import Usage
 
 
 def kinds(machine):

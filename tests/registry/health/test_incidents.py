@@ -15,11 +15,11 @@ from volstore.protocol import service_events as events
 from volstore.protocol.replicas import TAKE_OVER
 from volstore.protocol.volume_users import HOLD_SUFFIX
 from volstore.registry.api import history
+from volstore.registry.api.volumes.histories import as_of
 from volstore.registry.core.attachments.commands import FenceNode
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import ReleaseClaim
 from volstore.registry.core.history import failures
-from volstore.registry.core.history.reading import as_of
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.nodes.removal import RemoveLostNode
 from volstore.registry.core.standbys.commands import LeaveQueue, MoveVolume

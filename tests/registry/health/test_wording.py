@@ -12,7 +12,7 @@ from volstore.registry.core.attachments.commands import FenceNode
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.registry.core.volumes.commands import DeregisterVolume
 from volstore.registry.core.volumes.rows import Topology
-from volstore.registry.core.wording import fence_advice, for_people
+from volstore.registry.health.wording import fence_advice, for_people
 
 ODD_IDS = ["n9", "-off", "--", "$(reboot)", "a'b", "x);"]
 

@@ -9,7 +9,7 @@ from volstore.protocol.volume_users import USED_BY, User, count_users, reported_
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.volumes.commands import DeregisterVolume
-from volstore.registry.core.wording import for_people
+from volstore.registry.health.wording import for_people
 
 PG = User("container", "pg", engine="docker")
 DEREGISTER = DeregisterVolume("default", "v")

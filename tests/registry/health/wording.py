@@ -7,7 +7,7 @@ from tests.registry.core.machine import allocation
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import ClaimVolume
 from volstore.registry.core.claims.rows import WRITE
-from volstore.registry.core.wording import for_people
+from volstore.registry.health.wording import for_people
 
 
 def shown(machine, command):

@@ -5,8 +5,8 @@ from dataclasses import replace
 
 from tests.registry.http.registry import SERVER
 from volstore.registry.api.operator.cluster_admin import NewPeer, Past, Reach
-from volstore.registry.core.store.errors import ApiError
 from volstore.registry.health.servers.status import PeerView, ServerStatus
+from volstore.registry.http.errors import ApiError
 from volstore.registry.http.server.registry import LeadershipMoved
 
 NODE = ServerStatus(

@@ -11,12 +11,12 @@ from volstore.registry.core.acl.rows import Caller
 from volstore.registry.core.codec import Stamped
 from volstore.registry.core.commands import Command
 from volstore.registry.core.state import State
-from volstore.registry.core.store.errors import NoLeader
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.store.outcomes import Idempotency, Outcome, decode_outcome
-from volstore.registry.core.usage.board import Board
-from volstore.registry.core.usage.storage_board import StorageBoard
 from volstore.registry.health.servers.status import ServerView
+from volstore.registry.health.storage.board import Board
+from volstore.registry.health.storage.storage_board import StorageBoard
+from volstore.registry.http.errors import NoLeader
 from volstore.registry.http.server.registry import ClusterView, Contact, Heard
 from volstore.registry.http.watch.waiters import MAX_WAITERS, Watch
 from volstore.registry.server.config.options import VERSION

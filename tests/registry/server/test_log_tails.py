@@ -6,7 +6,7 @@ from base64 import b64decode
 
 import pytest
 
-from volstore.registry.core.store.errors import Overloaded
+from volstore.registry.http.errors import Overloaded
 from volstore.registry.server import logs
 from volstore.registry.server.logs import MOST_LINES, MOST_TAILS, LogTails
 

@@ -7,11 +7,12 @@ from volstore.hosts.node import goodbye
 from volstore.hosts.node.plugins.fence_programs import OFF
 from volstore.hosts.node.power import PowerCut
 from volstore.registry.core.attachments import fences
-from volstore.registry.core.failover import brakes, demand, devices, fencing, rules
+from volstore.registry.core.failover import demand, devices, fencing, rules
 from volstore.registry.core.failover.rows import Fence
 from volstore.registry.core.failover.tables import Failover
 from volstore.registry.core.standbys import one_writer, queue
 from volstore.registry.core.standbys.rows import Standing
+from volstore.registry.health.services import brakes
 from volstore.registry.server.leader import fencing as planning
 from volstore.registry.server.leader import heartbeats
 from volstore.registry.server.leader.heartbeats import Heartbeats

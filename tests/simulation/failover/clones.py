@@ -17,8 +17,8 @@ from volstore.registry.api.nodes.boots import verdict_on
 from volstore.registry.core.attachments.commands import ReportAttachments
 from volstore.registry.core.failover.commands import SetFailover
 from volstore.registry.core.nodes.boots import IntroduceBoot
-from volstore.registry.core.store.errors import ApiError
 from volstore.registry.http.auth import boots as gate
+from volstore.registry.http.errors import ApiError
 
 EPISODE = 150.0
 """A clone runs for about so many seconds. All other faults are over long before it is switched off."""

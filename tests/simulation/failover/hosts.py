@@ -33,7 +33,7 @@ from volstore.registry.core.failover.host_commands import ReportAgent
 from volstore.registry.core.refused.commands import ReportRefusedUses
 from volstore.registry.core.refused.rows import RefusedUse
 from volstore.registry.core.standbys.commands import JoinQueue
-from volstore.registry.core.store.errors import NoLeader
+from volstore.registry.http.errors import NoLeader
 from volstore.registry.server.leader.duties import hear
 from volstore.registry.server.leader.quorum import ANSWERS_WITHIN
 

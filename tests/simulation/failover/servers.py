@@ -4,7 +4,7 @@ import asyncio
 from types import SimpleNamespace
 
 from tests.simulation.loop import NodeLoop
-from volstore.registry.core.store.errors import NoLeader
+from volstore.registry.http.errors import NoLeader
 from volstore.registry.server.leader.duties import Leading
 from volstore.registry.server.leader.heartbeats import Heartbeats, HeartbeatSettings
 from volstore.registry.server.leader.timekeeping import LogClock, Timekeeper

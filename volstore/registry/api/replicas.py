@@ -18,18 +18,19 @@ from volstore.registry.api.common.schemas import NAME
 from volstore.registry.api.common.views import View
 from volstore.registry.core.lifecycle.disks.lives import in_remade_namespace, volume_on
 from volstore.registry.core.nodes.naming import host_name
-from volstore.registry.core.replicas import access, checks, cures, replacing, tunnel
+from volstore.registry.core.replicas import access, checks, replacing, tunnel
 from volstore.registry.core.replicas.commands import ReplaceCopy, UseCopy
 from volstore.registry.core.replicas.condition import CATCHING_UP, CURRENT, Condition, conditions
 from volstore.registry.core.replicas.rows import ReplicatedDisk
 from volstore.registry.core.rules import Refusal, quoted, short
 from volstore.registry.core.state import State
-from volstore.registry.core.store.errors import ApiError
-from volstore.registry.core.usage.storage_board import StorageBoard
 from volstore.registry.core.volumes.rows import Volume
-from volstore.registry.core.wording import for_people
+from volstore.registry.health.replicas import cures
 from volstore.registry.health.replicas.problems import is_being_made
+from volstore.registry.health.storage.storage_board import StorageBoard
+from volstore.registry.health.wording import for_people
 from volstore.registry.http import toolkit as http
+from volstore.registry.http.errors import ApiError
 
 _DISK = http.Parameter("external_id", "Which disk, if one that is kept or in the bin has had this ID too.")
 

@@ -6,11 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from volstore.registry.core.nodes.own_disk import of_own_disks
-from volstore.registry.core.problem import KINDS, Problem
 from volstore.registry.core.state import State
-from volstore.registry.core.usage.board import Board
-from volstore.registry.core.usage.storage_board import StorageBoard
 from volstore.registry.core.volumes.rows import Key, Volume
 from volstore.registry.health.backups import notices as unsaved
 from volstore.registry.health.backups import problems as backups
@@ -21,6 +17,8 @@ from volstore.registry.health.nodes.crashes import of_crashed_hosts
 from volstore.registry.health.nodes.early_mounts import of_early_mounts
 from volstore.registry.health.nodes.flapping import Flapping
 from volstore.registry.health.nodes.local_volumes import of_local_volumes
+from volstore.registry.health.nodes.own_disk import of_own_disks
+from volstore.registry.health.problem import KINDS, Problem
 from volstore.registry.health.replicas import check_problems, sick_hosts, tunnel_problems
 from volstore.registry.health.replicas import problems as copies
 from volstore.registry.health.replicas.pools import of_pools
@@ -35,7 +33,9 @@ from volstore.registry.health.services import problems as services
 from volstore.registry.health.services.failover import of_failover
 from volstore.registry.health.services.server_hosts import with_too_few_servers
 from volstore.registry.health.storage import full_volumes
+from volstore.registry.health.storage.board import Board
 from volstore.registry.health.storage.problems import of_storages, of_volumes_storage
+from volstore.registry.health.storage.storage_board import StorageBoard
 from volstore.registry.health.storage.storages import Storage, storages
 from volstore.registry.health.volumes import began_empty, operations, writers
 from volstore.registry.health.volumes.group_locks import of_group_locks

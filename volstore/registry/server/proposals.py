@@ -7,8 +7,8 @@ from volstore.registry.core.codec import Stamped, UnknownCommand, decode, encode
 from volstore.registry.core.commands import Command, level_of
 from volstore.registry.core.rules import short
 from volstore.registry.core.state import State
-from volstore.registry.core.store.errors import ApiError, NotKnownToAll
 from volstore.registry.core.store.levels import FLOOR, META
+from volstore.registry.http.errors import ApiError, NotKnownToAll
 
 
 def encode_checked(stamped: Stamped) -> bytes:

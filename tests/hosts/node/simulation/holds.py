@@ -30,7 +30,7 @@ from volstore.hosts.node.work import is_hold
 from volstore.registry.core.claims.allocation_commands import PutAllocations
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.registry.core.claims.rows import READ, READY_TO_FREE, WRITE
-from volstore.registry.core.wording import for_people
+from volstore.registry.health.wording import for_people
 
 
 @dataclass(eq=False)

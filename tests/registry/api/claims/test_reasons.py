@@ -31,7 +31,7 @@ from volstore.registry.core.nodes.rows import NodeInfo
 from volstore.registry.core.standbys.commands import JoinQueue
 from volstore.registry.core.store.outcomes import Idempotency
 from volstore.registry.core.volumes.rows import Capability, MountOptions, Topology
-from volstore.registry.core.wording import for_people
+from volstore.registry.health.wording import for_people
 
 CLAIM = ClaimVolume("default", "v", "web-m2", WRITE, share=True)
 BLOCK = Capability("single-node-writer", "block-device")

@@ -8,9 +8,9 @@ from tests.registry.core.machine import Machine
 from tests.registry.http.guarded import MANAGEMENT
 from volstore.registry.api.operator.causes import causes_of
 from volstore.registry.core.nodes.naming import node_name
-from volstore.registry.core.problem import Problem
 from volstore.registry.health.nodes.flapping import Flapping
 from volstore.registry.health.nodes.problems import PLUGIN_UNHEALTHY
+from volstore.registry.health.problem import Problem
 from volstore.registry.health.servers.problems import SERVER, Report, judge, silent_server
 
 __all__ = ["fleet"]

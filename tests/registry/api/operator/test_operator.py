@@ -18,9 +18,9 @@ from volstore.registry.backup.sealed import BackupKeys
 from volstore.registry.core.cluster_commands import AdvanceTime
 from volstore.registry.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.registry.core.nodes.rows import Node as NodeRow
-from volstore.registry.core.problem import Problem
 from volstore.registry.health import checks
 from volstore.registry.health.nodes.problems import MOUNT_BROKEN, VOLUME_ABNORMAL
+from volstore.registry.health.problem import Problem
 
 NEW_PEER = {"Name": "s4", "Address": "127.0.0.1:4677", "Incarnation": "00ff"}
 

@@ -25,10 +25,10 @@ from volstore.registry.core.namespaces.commands import PutNamespace
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.registry.core.nodes.rows import Fingerprint, Node
 from volstore.registry.core.state import State
-from volstore.registry.core.store.errors import ApiError
 from volstore.registry.core.volumes.commands import DeregisterVolume
 from volstore.registry.core.volumes.queries import VolumeQuery
 from volstore.registry.core.volumes.rows import Volume
+from volstore.registry.http.errors import ApiError
 
 IDS = [f"v{number:02}" for number in range(20)]
 PAGES = [

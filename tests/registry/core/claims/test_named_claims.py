@@ -28,7 +28,7 @@ from volstore.registry.core.standbys import queue
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.volumes.commands import DeregisterVolume
 from volstore.registry.core.volumes.rows import ACCESS_MODES_TODAY
-from volstore.registry.core.wording import named_obstacle
+from volstore.registry.health.wording import named_obstacle
 from volstore.registry.server.leader.duties import steps
 
 V = "default", "v"

@@ -11,7 +11,7 @@ from tests.registry.core.classes.storage import Storage, create
 from tests.registry.core.machine import fingerprint, volume
 from tests.registry.core.restores.helpers import backup_of, restore
 from volstore.registry.api.events.summaries import change_words
-from volstore.registry.core.history.reading import changes_of
+from volstore.registry.api.volumes.histories import changes_of
 from volstore.registry.core.lifecycle.commands import DeleteSnapshot, DeleteVolume, TakeSnapshots, WantedSnapshot
 from volstore.registry.core.lifecycle.rows import CREATE_VOLUME, CUT_SNAPSHOT, REMOVE_SNAPSHOT
 from volstore.registry.core.schedules.commands import AT_ONCE, RunSchedules, SetSchedule

@@ -11,6 +11,7 @@ from msgspec.structs import asdict
 
 from tests.registry.core.machine import SECOND, Machine, allocation, machine_with_plugin, volume
 from tests.registry.core.steps import Step, new_fsm, perform, sequences
+from volstore.registry.api.volumes.histories import Forgotten, as_of, changes_of, index_at
 from volstore.registry.core.claims.allocation_commands import PutAllocations, PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim, SweepClaims
 from volstore.registry.core.codec import Stamped
@@ -28,7 +29,6 @@ from volstore.registry.core.history.changes import (
     values,
 )
 from volstore.registry.core.history.commands import BoundHistory
-from volstore.registry.core.history.reading import Forgotten, as_of, changes_of, index_at
 from volstore.registry.core.history.recorder import Recorder
 from volstore.registry.core.history.table import HistoryBounds
 from volstore.registry.core.nodes.commands import DeleteNode

@@ -4,7 +4,7 @@ import pytest
 
 from tests.registry.core.legacy.machine import Machine, machine_with_plugin
 from tests.registry.core.machine import SECOND, controller, fingerprint, volume
-from volstore.registry.core.history.reading import Forgotten, as_of, changes_of
+from volstore.registry.api.volumes.histories import Forgotten, as_of, changes_of
 from volstore.registry.core.legacy.commands import (
     PutAclTokenV1,
     RegisterVolumesV2,

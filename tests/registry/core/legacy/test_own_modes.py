@@ -4,11 +4,11 @@ import pytest
 
 from tests.registry.core.machine import Machine, allocation, machine_with_plugin, volume
 from volstore.registry.api.kept.restoring import _registering
+from volstore.registry.api.volumes.histories import as_of
 from volstore.registry.core.claims.allocation_commands import PutAllocations
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.registry.core.claims.rows import READ, READY_TO_FREE, WRITE
 from volstore.registry.core.history.commands import BoundHistory
-from volstore.registry.core.history.reading import as_of
 from volstore.registry.core.history.table import HistoryBounds
 from volstore.registry.core.legacy.commands import ClaimVolumeV2, ClaimVolumeV3, RegisterVolumesV1, RegisterVolumesV2
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes

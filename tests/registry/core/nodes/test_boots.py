@@ -7,7 +7,6 @@ import pytest
 from tests.registry.core.attachments.helpers import fleet, managed, take
 from tests.registry.core.machine import SECOND
 from volstore.protocol.boots import ADMITTED, REFUSED, WAITS
-from volstore.registry.api.nodes.boots import says_nothing_new
 from volstore.registry.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.registry.core.failover.host_commands import ReportAgent
 from volstore.registry.core.nodes import boots
@@ -155,10 +154,10 @@ def test_a_reminder_admits_nothing_and_answers_no_question(machine):
 
 def test_a_repeated_introduction_needs_an_entry_only_now_and_then(machine):
     command = IntroduceBoot("n1", "second", THERE)
-    assert not says_nothing_new(machine.state, command, machine.clock)
+    assert not boots.says_nothing_new(machine.state, command, machine.clock)
     machine.done(command)
-    assert says_nothing_new(machine.state, command, machine.clock + 19 * SECOND)
-    assert not says_nothing_new(machine.state, command, machine.clock + 20 * SECOND)
+    assert boots.says_nothing_new(machine.state, command, machine.clock + 19 * SECOND)
+    assert not boots.says_nothing_new(machine.state, command, machine.clock + 20 * SECOND)
 
 
 def test_a_row_is_bounded_and_goes_with_its_node(machine):

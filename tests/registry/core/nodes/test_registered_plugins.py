@@ -9,10 +9,10 @@ from volstore.registry.core.classes.rows import VolumeClass
 from volstore.registry.core.nodes.commands import DeleteNode, ReportNode
 from volstore.registry.core.nodes.plugin_commands import DeregisterPlugin, RegisterPlugin
 from volstore.registry.core.nodes.rows import reported, shows_controller
-from volstore.registry.core.usage.board import Board
-from volstore.registry.core.usage.storage_board import StorageBoard
 from volstore.registry.core.volumes.commands import DeregisterVolume
 from volstore.registry.health.checks import Seen, of_cluster
+from volstore.registry.health.storage.board import Board
+from volstore.registry.health.storage.storage_board import StorageBoard
 from volstore.registry.server.leader import duties, timekeeping
 
 DAY = 86_400 * SECOND

@@ -10,8 +10,8 @@ from volstore.protocol.service_events import UNWRITABLE_ATTRIBUTE
 from volstore.protocol.service_states import MAINTENANCE, RUNNING
 from volstore.registry.core.failover.commands import PauseFailover, SetFailover
 from volstore.registry.core.nodes.commands import SetNodeStatus
-from volstore.registry.core.nodes.own_disk import of_own_disks
 from volstore.registry.core.standbys.owner import SetServiceState
+from volstore.registry.health.nodes.own_disk import of_own_disks
 
 FULL = "the disk of /var/lib/volstore/node is full"
 

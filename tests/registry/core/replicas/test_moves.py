@@ -27,7 +27,7 @@ from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.registry.core.replicas.commands import ReplaceCopy
 from volstore.registry.core.replicas.demand import orders_for
 from volstore.registry.core.restores.commands import NoteRecovery
-from volstore.registry.core.wording import for_people
+from volstore.registry.health.wording import for_people
 
 
 def apart(machine):

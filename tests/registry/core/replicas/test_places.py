@@ -25,13 +25,12 @@ from volstore.registry.core.classes.commands import PutClass
 from volstore.registry.core.classes.rows import VolumeClass
 from volstore.registry.core.lifecycle.commands import CreateVolumes
 from volstore.registry.core.nodes.commands import SetNodeStatus
-from volstore.registry.core.replicas import cures
 from volstore.registry.core.replicas.commands import ReplaceCopy
 from volstore.registry.core.standbys.commands import JoinQueue, JoinQueueWithOthers
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.volumes.rows import Volume
 from volstore.registry.health.nodes.problems import of_hosts
-from volstore.registry.health.replicas import problems
+from volstore.registry.health.replicas import cures, problems
 
 
 def places(machine):

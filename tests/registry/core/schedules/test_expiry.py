@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from tests.registry.core.lifecycle.fleet import Fleet
 from volstore.registry.api.events.summaries import change_words
-from volstore.registry.core.history.reading import changes_of
+from volstore.registry.api.volumes.histories import changes_of
 from volstore.registry.core.kept.commands import RestoreVolume, RevertVolume
 from volstore.registry.core.lifecycle.commands import DeleteSnapshot, DeleteVolume, TakeSnapshots, WantedSnapshot
 from volstore.registry.core.lifecycle.rows import full_snapshot

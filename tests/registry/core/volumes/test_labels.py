@@ -5,9 +5,9 @@ import pytest
 from tests.registry.core.kept.conftest import Site
 from tests.registry.core.lifecycle.fleet import wanted
 from volstore.registry.api.lifecycle.work import args_of
+from volstore.registry.api.volumes.histories import as_of
 from volstore.registry.core.commands import level_of
 from volstore.registry.core.facts.commands import RegisterWithFacts
-from volstore.registry.core.history.reading import as_of
 from volstore.registry.core.kept.commands import RestoreVolume, RevertVolume
 from volstore.registry.core.lifecycle.commands import CreateVolumes, DeleteVolume
 from volstore.registry.core.volumes import labels

@@ -22,10 +22,10 @@ from volstore.registry.core.attachments.commands import FenceNode
 from volstore.registry.core.failover.commands import SetFailover
 from volstore.registry.core.failover.host_commands import ReportAgent
 from volstore.registry.core.nodes.commands import SetNodeStatus
-from volstore.registry.core.problem import KINDS, Problem
 from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.health import checks
 from volstore.registry.health.nodes import dead_hosts
+from volstore.registry.health.problem import KINDS, Problem
 from volstore.registry.health.servers.problems import NO_LEADER, SERVER
 from volstore.registry.health.services.server_hosts import FEW_SERVERS
 from volstore.registry.server.notify import notifier

@@ -17,8 +17,6 @@ from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.failover.commands import SetFailover
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.nodes.removal import RemoveLostNode
-from volstore.registry.core.problem import Problem
-from volstore.registry.core.replicas import cures
 from volstore.registry.core.replicas.commands import ReplaceCopy, UseCopy
 from volstore.registry.core.replicas.condition import conditions
 from volstore.registry.core.replicas.reports import ReportCopies
@@ -26,7 +24,8 @@ from volstore.registry.core.replicas.rows import SeenCopy
 from volstore.registry.core.restores.commands import ConfirmNodes
 from volstore.registry.core.restores.restored import unchecked
 from volstore.registry.core.standbys.commands import JoinQueue
-from volstore.registry.health.replicas import problems
+from volstore.registry.health.problem import Problem
+from volstore.registry.health.replicas import cures, problems
 
 ONE, NONE = [problems.ONE_COPY], [problems.NO_COPY]
 CASES = {

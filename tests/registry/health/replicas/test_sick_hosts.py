@@ -11,11 +11,11 @@ from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.replicas import demand
 from volstore.registry.core.standbys.commands import JoinQueue, MoveVolume
 from volstore.registry.core.store.levels import LEVEL
-from volstore.registry.core.usage.storage_board import Report
-from volstore.registry.core.wording import power_off_advice
 from volstore.registry.health.replicas import sick_hosts
 from volstore.registry.health.services import problems as services
+from volstore.registry.health.storage.storage_board import Report
 from volstore.registry.health.storage.storages import Said, Storage
+from volstore.registry.health.wording import power_off_advice
 
 ADVICE = "switch that host off. If you can't switch it off, run `volstore node fence --force -- a`"
 

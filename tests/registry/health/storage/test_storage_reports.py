@@ -17,7 +17,9 @@ from volstore.registry.core.namespaces.commands import PutNamespace
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.registry.core.schedules.rows import OFF
-from volstore.registry.core.usage.storage_board import (
+from volstore.registry.core.volumes.commands import DeregisterVolume
+from volstore.registry.health.storage.problems import of_storages, of_volumes_storage
+from volstore.registry.health.storage.storage_board import (
     CURRENT_SECONDS,
     GROUP_METADATA,
     INODES,
@@ -27,8 +29,6 @@ from volstore.registry.core.usage.storage_board import (
     Report,
     StorageBoard,
 )
-from volstore.registry.core.volumes.commands import DeregisterVolume
-from volstore.registry.health.storage.problems import of_storages, of_volumes_storage
 from volstore.registry.health.storage.storages import is_to_list, storages
 from volstore.registry.server.leader import usage_sharing
 

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from tests.registry.http.conftest import Api, volume
 from volstore.registry.api.nodes.body import read_node
 from volstore.registry.api.volumes.body import read_volumes
-from volstore.registry.core.store.errors import ApiError
 from volstore.registry.core.volumes.rows import MountOptions, Topology
+from volstore.registry.http.errors import ApiError
 
 PATH = "/v1/volume/csi/v"
 

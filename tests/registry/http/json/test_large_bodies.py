@@ -21,8 +21,8 @@ from tests.registry.http.json.hostile_bodies import FULL, SHAPES, stored_batches
 from tests.registry.http.routes import API
 from volstore.registry.api.claims.allocation_body import MANY, read_allocation, read_allocations
 from volstore.registry.api.volumes.body import REGISTER, read_volumes
-from volstore.registry.core.store.errors import ApiError
 from volstore.registry.http.auth.rights import management
+from volstore.registry.http.errors import ApiError
 from volstore.registry.http.json import reader as json_input
 from volstore.registry.http.json.reader import (
     BODY_WEIGHT,

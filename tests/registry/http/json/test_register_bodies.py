@@ -8,7 +8,7 @@ import pytest
 
 from tests.bench.bodies import as_go_sends_it
 from volstore.registry.api.volumes.body import read_volumes
-from volstore.registry.core.store.errors import ApiError
+from volstore.registry.http.errors import ApiError
 
 
 @pytest.mark.parametrize(

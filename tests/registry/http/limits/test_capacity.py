@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from volstore.registry.core.store.errors import Overloaded
+from volstore.registry.http.errors import Overloaded
 from volstore.registry.http.limits.capacity import (
     Admission,
     LongAnswers,

@@ -10,9 +10,9 @@ import pytest
 from tests.process.agents import until
 from tests.registry.http.conftest import Api, stub, volume
 from tests.registry.http.guarded import MANAGEMENT, NODE_SECRET, client, served, with_token
-from volstore.registry.core.store.errors import ApiError, NoLeader
 from volstore.registry.core.store.outcomes import Outcome
 from volstore.registry.http.auth.caller import hash_secret
+from volstore.registry.http.errors import ApiError, NoLeader
 from volstore.registry.http.limits.capacity import Lanes
 from volstore.registry.http.limits.table import COST_IN_LOG, WRITTEN_A_SECOND
 

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from volstore.registry.core.store.errors import ApiError
+from volstore.registry.http.errors import ApiError
 from volstore.registry.http.limits.rate import Rate
 from volstore.registry.http.limits.table import BURST_SECONDS
 

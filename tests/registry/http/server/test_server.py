@@ -12,7 +12,7 @@ import structlog
 
 from tests.registry.http.conftest import Api, serve, volume
 from volstore.registry.api.routes import api_server
-from volstore.registry.core.store.errors import NoLeader
+from volstore.registry.http.errors import NoLeader
 from volstore.registry.http.server.settings import HttpSettings
 
 REGISTER = "/v1/volume/csi/v"

@@ -14,10 +14,10 @@ from volstore.registry.core.claims.rows import Allocation, Claim
 from volstore.registry.core.events import Event, NodeChanged, PluginChanged, VolumeChanged
 from volstore.registry.core.nodes.rows import Node, Plugin
 from volstore.registry.core.store import tombstones
-from volstore.registry.core.store.errors import Overloaded
 from volstore.registry.core.store.rows import RowChanged
 from volstore.registry.core.volumes.queries import VolumeQuery
 from volstore.registry.core.volumes.rows import Volume
+from volstore.registry.http.errors import Overloaded
 from volstore.registry.http.limits.table import WOKEN_AT_ONCE
 from volstore.registry.http.watch.waiters import ListTopic, RowTopic, Topic, Watch
 

@@ -20,9 +20,9 @@ import pytest
 from tests.registry.server.extremes import trials, values
 from tests.releases import trees
 from volstore.registry.core.commands import DECLARATIONS
-from volstore.registry.core.usage.board import Usage
 from volstore.registry.core.usage.commands import ReportConditions
-from volstore.registry.core.usage.storage_board import Contents, Limit, Report
+from volstore.registry.health.storage.board import Usage
+from volstore.registry.health.storage.storage_board import Contents, Limit, Report
 
 pytestmark = pytest.mark.xdist_group("extremes")
 SEED = int(os.environ.get("FUZZ", "0"))

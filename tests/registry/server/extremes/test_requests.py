@@ -11,7 +11,7 @@ from tests.registry.server.extremes import trials, values
 from volstore.registry.api.lifecycle.work import result_of
 from volstore.registry.core import codec
 from volstore.registry.core.lifecycle.commands import RenewLease
-from volstore.registry.core.store.errors import ApiError
+from volstore.registry.http.errors import ApiError
 from volstore.registry.server.leader import usage_sharing
 from volstore.registry.server.proposals import encode_checked
 

@@ -15,10 +15,10 @@ from volstore.registry.api.health import metrics
 from volstore.registry.core import codec
 from volstore.registry.core.cluster_commands import AdvanceTime
 from volstore.registry.core.schedules.commands import RunSchedules
-from volstore.registry.core.store.errors import ApiError
 from volstore.registry.core.store.outcomes import decode_outcome
 from volstore.registry.core.volume_backups.commands import RunBackups
 from volstore.registry.health import checks
+from volstore.registry.http.errors import ApiError
 from volstore.registry.server.leader import duties, timekeeping
 from volstore.registry.server.leader.fencing import FencePlanner
 from volstore.registry.server.proposals import encode_checked

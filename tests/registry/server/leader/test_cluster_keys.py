@@ -14,7 +14,7 @@ from tests.registry.http.registry import SERVER, InProcessRegistry
 from volstore.registry.backup.token_secrets import TokenSecrets
 from volstore.registry.core.acl.commands import PutClusterKeys
 from volstore.registry.core.acl.rows import KeyHolder
-from volstore.registry.core.store.errors import ApiError
+from volstore.registry.http.errors import ApiError
 from volstore.registry.server.leader.cluster_keys import KeySharing, next_change, opened
 
 

@@ -14,8 +14,8 @@ from volstore.registry.core.claims.allocation_commands import DeleteAllocation, 
 from volstore.registry.core.cluster_commands import AdvanceTime, NoteLeader
 from volstore.registry.core.commands import Command
 from volstore.registry.core.nodes.commands import SetNodeStatus, SweepNode
-from volstore.registry.core.store.errors import ApiError, NoLeader
 from volstore.registry.core.store.outcomes import Idempotency, Outcome
+from volstore.registry.http.errors import ApiError, NoLeader
 from volstore.registry.server.leader import duties as leading
 from volstore.registry.server.leader.duties import Leading, hear
 from volstore.registry.server.leader.heartbeats import LATE_CHECK, Heartbeats, HeartbeatSettings

@@ -11,7 +11,7 @@ from cluster.engine import Timing
 from tests.cluster.member.group import Members, running
 from tests.process.agents import until
 from tests.simulation.loop import NodeLoop, Scheduler
-from volstore.registry.core.store.errors import ApiError
+from volstore.registry.http.errors import ApiError
 from volstore.registry.server.leader.slow_disk import AGAIN_AFTER, leave_when_slow
 
 

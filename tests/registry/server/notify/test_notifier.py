@@ -15,7 +15,7 @@ from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.nodes.rows import reported
 from volstore.registry.core.notify.commands import SetReceivers
 from volstore.registry.core.notify.rows import WEBHOOK
-from volstore.registry.core.problem import Problem
+from volstore.registry.health.problem import Problem
 from volstore.registry.health.servers.notifications import DELIVERY_FAILS, INHERITED
 from volstore.registry.health.services.problems import SERVICE_FAILING
 from volstore.registry.server.notify import deciding, notifier

@@ -11,12 +11,12 @@ from volstore.registry.api.history import INCIDENT_DAYS
 from volstore.registry.api.search.catalog import TimeSlice
 from volstore.registry.api.services import service_keys, service_view
 from volstore.registry.core.nodes.naming import host_name
-from volstore.registry.core.problem import label
 from volstore.registry.core.standbys.queue import holder_of
 from volstore.registry.core.state import State
-from volstore.registry.core.volumes.census import rows
 from volstore.registry.health.backups import backed_up
+from volstore.registry.health.census import rows
 from volstore.registry.health.incidents import came_by_failover
+from volstore.registry.health.problem import label
 from volstore.registry.health.safety import has_two_copies
 from volstore.registry.http import toolkit as http
 

@@ -28,7 +28,7 @@ from volstore.registry.api.volume_backups.yielding import make_way
 from volstore.registry.api.volumes.endpoints import MISSING_ID
 from volstore.registry.api.volumes.other_disks import used_bytes
 from volstore.registry.core.acl.callers import WRITE_VOLUME
-from volstore.registry.core.attachments.unreachable import has_no_host
+from volstore.registry.core.attachments.reach import has_no_host
 from volstore.registry.core.conditions.traits import time_in_bin
 from volstore.registry.core.facts.values import protects
 from volstore.registry.core.kept import bin, snapshot_sources
@@ -40,9 +40,9 @@ from volstore.registry.core.lifecycle.disks.lives import in_remade_namespace
 from volstore.registry.core.lifecycle.rows import VolumeSnapshot
 from volstore.registry.core.rules import operations_in, quoted
 from volstore.registry.core.state import State
-from volstore.registry.core.store.errors import ApiError
 from volstore.registry.core.volumes.rows import Volume
 from volstore.registry.http import toolkit as http
+from volstore.registry.http.errors import ApiError
 
 _READS = Right((*http.READ_VOLUME, WRITE_VOLUME))
 

@@ -15,18 +15,17 @@ from volstore.registry.api.common.views import View, encode
 from volstore.registry.api.lifecycle import registering
 from volstore.registry.api.operator.cluster_admin import ClusterAdmin
 from volstore.registry.api.volumes.endpoints import MISSING_ID
+from volstore.registry.api.volumes.histories import own_changes
 from volstore.registry.api.volumes.other_disks import refuse_to_guess
 from volstore.registry.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.registry.core.facts.commands import RegisterWithFacts
 from volstore.registry.core.facts.values import advice, own_facts
 from volstore.registry.core.history.changes import BINNED, DELETED
-from volstore.registry.core.history.reading import own_changes
 from volstore.registry.core.history.table import RESTORES
 from volstore.registry.core.kept.commands import RestoreVolume, has_secrets, meant_by
 from volstore.registry.core.kept.rows import DamagedVolume, KeptVolume
 from volstore.registry.core.rules import Refusal
 from volstore.registry.core.state import State
-from volstore.registry.core.store.errors import ApiError
 from volstore.registry.core.store.frozen import NOTHING
 from volstore.registry.core.volumes import labels
 from volstore.registry.core.volumes.commands import (
@@ -35,6 +34,7 @@ from volstore.registry.core.volumes.commands import (
 from volstore.registry.core.volumes.rows import Volume, dates, given_empty, is_top_level, registered_modes
 from volstore.registry.health.volumes.ways_back import can_swap, ways_back
 from volstore.registry.http import toolkit as http
+from volstore.registry.http.errors import ApiError
 
 EXTERNAL_ID = http.Parameter("external_id", "Which disk is meant, if several have had the volume's ID.")
 _EXISTS = 412

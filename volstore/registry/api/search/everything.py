@@ -17,9 +17,9 @@ from volstore.registry.api.search.catalog import TimeSlice, VolumeCatalog, searc
 from volstore.registry.core.acl.callers import READ_JOB
 from volstore.registry.core.acl.rights import Acl
 from volstore.registry.core.state import State
-from volstore.registry.core.store.errors import ApiError
 from volstore.registry.core.volumes.queries import VolumeQuery
 from volstore.registry.http import toolkit as http
+from volstore.registry.http.errors import ApiError
 
 # The part below searches by prefix.
 

@@ -27,19 +27,19 @@ from volstore.registry.core.lifecycle.rows import is_inconsistent
 from volstore.registry.core.nodes.declared import declared_on
 from volstore.registry.core.nodes.naming import host_name
 from volstore.registry.core.replicas.condition import conditions
-from volstore.registry.core.replicas.cures import fence_frees
 from volstore.registry.core.state import State
-from volstore.registry.core.store.errors import ApiError
-from volstore.registry.core.usage.board import Board, Usage
-from volstore.registry.core.usage.storage_board import StorageBoard
-from volstore.registry.core.volumes.census import Sorting
 from volstore.registry.core.volumes.queries import VolumeQuery
 from volstore.registry.core.volumes.rows import Key, Volume
-from volstore.registry.core.wording import absence, holder_words, users_behind
+from volstore.registry.health.census import Sorting
 from volstore.registry.health.nodes.problems import is_lost, is_stuck
+from volstore.registry.health.replicas.cures import fence_frees
 from volstore.registry.health.replicas.pools import warning
 from volstore.registry.health.replicas.problems import is_being_made
+from volstore.registry.health.storage.board import Board, Usage
+from volstore.registry.health.storage.storage_board import StorageBoard
+from volstore.registry.health.wording import absence, holder_words, users_behind
 from volstore.registry.http import toolkit as http
+from volstore.registry.http.errors import ApiError
 
 PAGE = 500
 MOST_HOLDERS = 200

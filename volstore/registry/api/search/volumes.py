@@ -40,12 +40,12 @@ from volstore.registry.api.search.overview import (
 from volstore.registry.api.volumes.lists import Page, rows_of_one_moment
 from volstore.registry.core.nodes.rows import Plugin, shows_controller
 from volstore.registry.core.state import State
-from volstore.registry.core.store.errors import ApiError
-from volstore.registry.core.volumes.census import rows
 from volstore.registry.core.volumes.queries import VolumeQuery, claimed_nodes
 from volstore.registry.core.volumes.rows import Capability, Volume, dates, shown_modes
 from volstore.registry.health import safety
+from volstore.registry.health.census import rows
 from volstore.registry.http import toolkit as http
+from volstore.registry.http.errors import ApiError
 
 # The part below picks a search's page out of blocks of volumes, and counts the matches by state. A user waits for this
 # after each letter that they type, so no Python function is called for each volume. Instead, a search reads whole

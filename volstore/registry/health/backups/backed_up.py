@@ -8,10 +8,10 @@ from volstore.registry.core.lifecycle.disks import lives
 from volstore.registry.core.lifecycle.rows import SECOND
 from volstore.registry.core.state import State
 from volstore.registry.core.volume_backups import catalogue
-from volstore.registry.core.volumes.census import Sorting
 from volstore.registry.core.volumes.queries import VolumeKeys
 from volstore.registry.core.volumes.rows import Key, Volume
 from volstore.registry.health.backups.problems import overdue_at
+from volstore.registry.health.census import Sorting
 from volstore.registry.health.safety import has_recent_backup, last_reliable, recent_for
 
 _PERIOD = 600 * SECOND

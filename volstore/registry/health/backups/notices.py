@@ -5,13 +5,13 @@ from collections.abc import Iterator, Mapping
 from itertools import islice
 
 from volstore.registry.core.lifecycle.disks import lives
-from volstore.registry.core.problem import IN_TEXT, NAMED, NOTICE, Problem, declare, of_namespace
 from volstore.registry.core.state import State
 from volstore.registry.core.volume_backups import catalogue, settings
 from volstore.registry.core.volume_backups.rows import Target
-from volstore.registry.core.volumes.census import Sorting
 from volstore.registry.core.volumes.queries import VolumeKeys
 from volstore.registry.core.volumes.rows import Volume
+from volstore.registry.health.census import Sorting
+from volstore.registry.health.problem import IN_TEXT, NAMED, NOTICE, Problem, declare, of_namespace
 
 NO_TARGET = declare(
     "no-backup-target",

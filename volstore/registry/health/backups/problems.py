@@ -14,14 +14,14 @@ from volstore.protocol.volume_facts import BACKUP_PAUSE, LONGEST_PAUSE, NEVER_PA
 from volstore.registry.core.facts.values import facts_of
 from volstore.registry.core.failover.rules import mount_refusal
 from volstore.registry.core.lifecycle.rows import SECOND
-from volstore.registry.core.problem import IN_TEXT, MOST_WORDED, PROBLEM, REST, Problem, declare, label
 from volstore.registry.core.state import State
 from volstore.registry.core.volume_backups import catalogue, expiry, jobs, losses, ownership, reading, settings
 from volstore.registry.core.volume_backups.catalogue import advice
 from volstore.registry.core.volume_backups.rows import Loss, Plan, Repository, Saved
-from volstore.registry.core.volumes.census import Sorting, rows
 from volstore.registry.core.volumes.queries import VolumeKeys
 from volstore.registry.core.volumes.rows import Key, Volume
+from volstore.registry.health.census import Sorting, rows
+from volstore.registry.health.problem import IN_TEXT, MOST_WORDED, PROBLEM, REST, Problem, declare, label
 from volstore.registry.health.services.problems import set_manual
 
 BACKUP_OLD = declare(

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from volstore.common.text import printable, shortened
 from volstore.registry.core.nodes.rows import ReportedNode
-from volstore.registry.core.problem import PROBLEM, Problem, declare
 from volstore.registry.core.state import State
+from volstore.registry.health.problem import PROBLEM, Problem, declare
 
 NODE_CERTIFICATE = declare(
     "node-certificate",

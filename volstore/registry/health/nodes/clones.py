@@ -6,9 +6,9 @@ from volstore.protocol.boots import REMINDER_SECONDS
 from volstore.registry.core.nodes.boot_rows import NodeBoots, OtherBoot
 from volstore.registry.core.nodes.boots import may_write_unheard
 from volstore.registry.core.nodes.naming import node_name
-from volstore.registry.core.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.registry.core.state import State
-from volstore.registry.core.wording import fence_command, unfence_command
+from volstore.registry.health.problem import IN_TEXT, PROBLEM, Problem, declare
+from volstore.registry.health.wording import fence_command, unfence_command
 
 NODE_CLONED = declare(
     "node-cloned", PROBLEM, "A second machine, such as a clone or a restored image, has a node's identity.", IN_TEXT

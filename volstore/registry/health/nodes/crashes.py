@@ -9,8 +9,8 @@ from volstore.protocol.crashes import CRASH_REASON, CRASHED_AT, DAMAGED, TROUBLE
 from volstore.protocol.replicas import RESETS
 from volstore.registry.core.nodes.naming import host_name
 from volstore.registry.core.nodes.rows import reported
-from volstore.registry.core.problem import NOTICE, Problem, declare
 from volstore.registry.core.state import State
+from volstore.registry.health.problem import NOTICE, Problem, declare
 
 DAYS = 7
 HOST_CRASHED = declare(

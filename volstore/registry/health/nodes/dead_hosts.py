@@ -10,11 +10,9 @@ from typing import NamedTuple
 
 from volstore.common.text import command_line
 from volstore.registry.core.nodes.naming import node_argument, node_name
-from volstore.registry.core.problem import KINDS, Problem
 from volstore.registry.core.restores.restored import unchecked
 from volstore.registry.core.standbys.rows import HOLDING
 from volstore.registry.core.state import State
-from volstore.registry.core.wording import fence_command, without_fence_advice
 from volstore.registry.health.nodes.problems import (
     NODE_OFF,
     NODE_SILENT,
@@ -23,9 +21,11 @@ from volstore.registry.health.nodes.problems import (
     fence_helps,
     is_lost,
 )
+from volstore.registry.health.problem import KINDS, Problem
 from volstore.registry.health.servers.problems import NO_LEADER, SERVER, silent_server
 from volstore.registry.health.services.problems import NO_STANDBY
 from volstore.registry.health.services.server_hosts import FEW_SERVERS
+from volstore.registry.health.wording import fence_command, without_fence_advice
 
 _MOST_REPLACED = 3
 """If more hosts than this are down, each host's cure names only that host."""

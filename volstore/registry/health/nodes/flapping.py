@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from volstore.protocol.plugin_properties import AGENT_PID
 from volstore.registry.core.events import Event, NodeChanged
 from volstore.registry.core.nodes.rows import Fingerprint, Node, reported
-from volstore.registry.core.problem import PROBLEM, Problem, declare
 from volstore.registry.core.state import State
-from volstore.registry.core.wording import for_people
+from volstore.registry.health.problem import PROBLEM, Problem, declare
+from volstore.registry.health.wording import for_people
 
 PLUGIN_FLAPS = declare(
     "plugin-flaps", PROBLEM, "A plugin was lost three times in ten minutes.", "Read the plugin's log on that node."

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from volstore.common.text import printable, shortened
 from volstore.protocol.service_events import HIDING_ATTRIBUTE
 from volstore.registry.core.nodes.rows import ReportedNode
-from volstore.registry.core.problem import NOTICE, Problem, declare
 from volstore.registry.core.state import State
+from volstore.registry.health.problem import NOTICE, Problem, declare
 
 HIDDEN = declare(
     "hidden-by-local-volume",

@@ -22,18 +22,18 @@ from volstore.registry.core.host_volumes.rows import UNAVAILABLE, HostVolume
 from volstore.registry.core.nodes.naming import node_name
 from volstore.registry.core.nodes.plugins import needs_no_nodes
 from volstore.registry.core.nodes.rows import Node, Plugin, reported
-from volstore.registry.core.problem import IN_TEXT, NOTICE, OF_HOST, PROBLEM, Problem, declare, label
-from volstore.registry.core.replicas.cures import fence_frees
 from volstore.registry.core.restores.restored import silence, unchecked
 from volstore.registry.core.standbys.rows import WAITING
 from volstore.registry.core.standbys.states import desired_state
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Key, Volume
-from volstore.registry.core.wording import absence, for_people, obstacle_of
+from volstore.registry.health.problem import IN_TEXT, NOTICE, OF_HOST, PROBLEM, Problem, declare, label
+from volstore.registry.health.replicas.cures import fence_frees
 from volstore.registry.health.restores.waits import waits
 from volstore.registry.health.services.problems import is_being_stopped
 from volstore.registry.health.volumes.operations import OPERATION_FAILS
 from volstore.registry.health.volumes.unreachable import UnreachableVolumes, of_all, of_one
+from volstore.registry.health.wording import absence, for_people, obstacle_of
 
 FAILURES = 3
 """After this many failures in a row, an attach or detach is reported as a problem."""

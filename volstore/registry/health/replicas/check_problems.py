@@ -8,11 +8,12 @@ from volstore.protocol.copy_checks import BadArea
 from volstore.protocol.replicas import Copy, name_ending
 from volstore.registry.core.lifecycle.disks.lives import volume_on
 from volstore.registry.core.nodes.naming import host_name, node_argument
-from volstore.registry.core.problem import IN_TEXT, PROBLEM, Problem, declare, label
-from volstore.registry.core.replicas import access, checks, cures
+from volstore.registry.core.replicas import access, checks
 from volstore.registry.core.replicas.rows import ReplicatedDisk
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Volume
+from volstore.registry.health.problem import IN_TEXT, PROBLEM, Problem, declare, label
+from volstore.registry.health.replicas import cures
 
 UNREADABLE = declare("copy-unreadable", PROBLEM, "A part of a copy can't be read.", IN_TEXT)
 DIFFERENT = declare("copies-differ", PROBLEM, "Two current copies have different data.", IN_TEXT)

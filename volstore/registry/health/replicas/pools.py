@@ -3,10 +3,10 @@
 from collections.abc import Iterable, Iterator
 
 from volstore.registry.core.nodes.naming import host_name
-from volstore.registry.core.problem import IN_TEXT, NOTICE, Problem, declare
 from volstore.registry.core.replicas.room import promised
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Volume
+from volstore.registry.health.problem import IN_TEXT, NOTICE, Problem, declare
 
 OVERBOOKED = declare("pool-overbooked", NOTICE, "A pool has promised more room than it has.", IN_TEXT)
 

@@ -13,17 +13,17 @@ from volstore.protocol import replicas
 from volstore.protocol.volume_users import listed
 from volstore.registry.core.lifecycle.disks.lives import volume_on
 from volstore.registry.core.nodes.naming import host_name, node_argument
-from volstore.registry.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
-from volstore.registry.core.replicas import access, condition, cures, doubt, placement, tunnel
+from volstore.registry.core.replicas import access, condition, doubt, placement, tunnel
 from volstore.registry.core.replicas.condition import BAD_DISK, CATCHING_UP, CURRENT, Condition
 from volstore.registry.core.replicas.rows import ReplicatedDisk
 from volstore.registry.core.rules import Refusal
 from volstore.registry.core.state import State
 from volstore.registry.core.volume_backups import catalogue
 from volstore.registry.core.volumes.rows import Volume, dated
-from volstore.registry.core.wording import for_people
-from volstore.registry.health.replicas import check_problems, sick_hosts
+from volstore.registry.health.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
+from volstore.registry.health.replicas import check_problems, cures, sick_hosts
 from volstore.registry.health.replicas.tunnel_problems import is_moving
+from volstore.registry.health.wording import for_people
 
 ONE_COPY = declare("one-good-copy", PROBLEM, "A replicated volume has only one current copy.", IN_TEXT)
 NO_COPY = declare("no-usable-copy", PROBLEM, "No copy of a replicated volume can be used.", IN_TEXT)

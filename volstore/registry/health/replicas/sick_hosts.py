@@ -9,11 +9,11 @@ from volstore.common.text import command_line
 from volstore.protocol.replicas import CURRENT, RESETS
 from volstore.registry.core.nodes.naming import host_name, node_argument
 from volstore.registry.core.nodes.rows import reported
-from volstore.registry.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare
 from volstore.registry.core.replicas import access
 from volstore.registry.core.replicas.rows import ReplicatedDisk
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Volume
+from volstore.registry.health.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare
 from volstore.registry.health.storage.storages import Storage
 
 SICK_HOLDER = declare("sick-holder", PROBLEM, "A host that doesn't work keeps replicated volumes.", IN_TEXT)

@@ -6,12 +6,12 @@ from volstore.protocol.tunnel import BLOCKED, FAULT, FIREWALL_CURE, KEY
 from volstore.protocol.volume_users import listed
 from volstore.registry.core.lifecycle.disks.lives import volume_on
 from volstore.registry.core.nodes.naming import host_name
-from volstore.registry.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
 from volstore.registry.core.replicas import condition, tunnel, tunnel_moves
 from volstore.registry.core.replicas.rows import ReplicatedDisk
 from volstore.registry.core.replicas.tunnel_moves import is_well
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Volume
+from volstore.registry.health.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
 
 UNENCRYPTED = declare(
     "copies-unencrypted", PROBLEM, "A volume's copies meet in plain text, and can't move into the tunnel.", IN_TEXT
@@ -78,8 +78,8 @@ def _trouble(state: State, row: ReplicatedDisk, first: str, second: str, now: in
         return UNENCRYPTED, ""  # The host that is away is a problem of its own.
     if sick := tunnel_moves.unwritable_hosts(state, row):
         return UNENCRYPTED, f"the own disk of {host_name(state, sick[0])} takes no writes. Mend that problem first"
-    held_up_by = held_up_by(state)
-    if held_up_by is not None and not is_moving(state, held_up_by, now):
+    last = held_up_by(state)
+    if last is not None and not is_moving(state, last, now):
         return UNENCRYPTED, (
             "volumes move into the tunnel one at a time, and the volume that has moved last lacks its second copy. "
             "Mend that volume's problem first"

@@ -8,7 +8,7 @@ from volstore.registry.core.restores.restored import or_fence
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.queries import VolumeQuery
 from volstore.registry.core.volumes.rows import Key, dates
-from volstore.registry.core.wording import for_people
+from volstore.registry.health.wording import for_people
 
 _COMPARED = 100
 

@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 
 from volstore.common.text import command_line, printable
-from volstore.registry.core.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.registry.core.restores.access import is_a_servers
 from volstore.registry.core.state import State
 from volstore.registry.health.nodes.dead_hosts import Host, replacing
+from volstore.registry.health.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.registry.health.servers.status import ServerStatus
 
 LOST_SERVERS = declare(

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator, Sequence
 
-from volstore.registry.core.problem import NOTICE, PROBLEM, Problem, declare
 from volstore.registry.core.state import State
+from volstore.registry.health.problem import NOTICE, PROBLEM, Problem, declare
 from volstore.registry.health.servers.status import ServerStatus
 
 DELIVERY_FAILS = declare(

@@ -13,7 +13,7 @@ from volstore.common.quorum import majority
 from volstore.common.text import command_line
 from volstore.common.units import format_duration
 from volstore.protocol.phrases import ADD_AGAIN
-from volstore.registry.core.problem import PROBLEM, Problem, declare
+from volstore.registry.health.problem import PROBLEM, Problem, declare
 from volstore.registry.health.servers import safeguards
 from volstore.registry.health.servers.status import PeerView, ServerStatus
 

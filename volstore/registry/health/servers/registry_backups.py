@@ -4,12 +4,12 @@ from collections.abc import Iterator, Sequence
 
 from volstore.registry.backup.sealed import MAKE_A_KEY
 from volstore.registry.core.lifecycle.disks import lives
-from volstore.registry.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
 from volstore.registry.core.restores import pause
 from volstore.registry.core.state import State
 from volstore.registry.core.volume_backups import catalogue
-from volstore.registry.core.volumes.census import Sorting
 from volstore.registry.core.volumes.rows import Volume
+from volstore.registry.health.census import Sorting
+from volstore.registry.health.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
 from volstore.registry.health.servers.status import ServerStatus
 
 NO_REGISTRY_BACKUP = declare(

@@ -8,9 +8,9 @@ from volstore.common.text import shortened
 from volstore.protocol.versions import ATTRIBUTE, OLDEST, is_too_old, numbers
 from volstore.registry.core.nodes.naming import node_name
 from volstore.registry.core.nodes.rows import reported
-from volstore.registry.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
 from volstore.registry.core.standbys.rows import HOLDING, CheckedStandby, Standby
 from volstore.registry.core.state import State
+from volstore.registry.health.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
 from volstore.registry.health.servers.status import ServerStatus
 
 OLDER_VERSION = declare("older-version", NOTICE, "A process runs an older version of volstore than others.", IN_TEXT)

@@ -9,17 +9,17 @@ from volstore.protocol.volume_users import CONTAINER, listed
 from volstore.registry.core.claims.rows import Claim
 from volstore.registry.core.failover.rules import is_automatic
 from volstore.registry.core.nodes.naming import node_name
-from volstore.registry.core.problem import IN_TEXT, PROBLEM, Problem, declare, label
 from volstore.registry.core.refused.waiting import could_mount, is_current
-from volstore.registry.core.replicas.cures import lacks_a_copy
 from volstore.registry.core.standbys import inventories, queue
 from volstore.registry.core.standbys.one_writer import writing_nodes
 from volstore.registry.core.standbys.rows import HOLDING
 from volstore.registry.core.standbys.states import desired_state
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Key, Volume
-from volstore.registry.core.wording import holder_words, users_behind
+from volstore.registry.health.problem import IN_TEXT, PROBLEM, Problem, declare, label
+from volstore.registry.health.replicas.cures import lacks_a_copy
 from volstore.registry.health.services.problems import HAND_OVER_SECONDS, NO_STANDBY, set_manual
+from volstore.registry.health.wording import holder_words, users_behind
 
 SEVERAL_WRITERS = declare("several-writers", PROBLEM, "Two hosts write an automatic volume.", IN_TEXT)
 _SWARM_TASK = re.compile(r".+\.\d+\.[a-z0-9]{25}")

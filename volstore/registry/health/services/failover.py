@@ -8,18 +8,19 @@ from collections.abc import Iterator
 
 from volstore.common.text import command_line
 from volstore.registry.core.attachments.operations import attaches
-from volstore.registry.core.failover import brakes, demand, devices, fencing
-from volstore.registry.core.failover.brakes import counted_hosts, too_many_silent
+from volstore.registry.core.failover import demand, devices, fencing
 from volstore.registry.core.failover.fencing import paused
 from volstore.registry.core.failover.rows import BROKEN, STALLED, STOPPED
 from volstore.registry.core.failover.rules import can_execute, needing_a_fence
 from volstore.registry.core.nodes.executors import can_call
-from volstore.registry.core.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Volume
-from volstore.registry.core.wording import for_people, power_off_advice
+from volstore.registry.health.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.registry.health.restores.paused import problem, refused_claims
+from volstore.registry.health.services import brakes
+from volstore.registry.health.services.brakes import counted_hosts, too_many_silent
 from volstore.registry.health.services.fence_devices import device_problem
+from volstore.registry.health.wording import for_people, power_off_advice
 
 FAILOVER_PAUSED = declare(
     "failover-paused", PROBLEM, "Automatic failover is paused, or claims are refused after a restore.", IN_TEXT

@@ -13,8 +13,6 @@ from volstore.protocol.work import EMPTY, PLACES_CURE
 from volstore.registry.core.failover.rules import is_automatic
 from volstore.registry.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.registry.core.nodes.naming import node_name
-from volstore.registry.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label, per_namespace
-from volstore.registry.core.replicas.cures import gathering, installing, lacks_a_copy
 from volstore.registry.core.standbys import inventories, queue, rows, sickness
 from volstore.registry.core.standbys.rows import (
     HOLDING,
@@ -34,8 +32,16 @@ from volstore.registry.core.standbys.services import recent_failures
 from volstore.registry.core.standbys.states import desired_state, service_command
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Key, Volume
-from volstore.registry.core.wording import absence, named_obstacle, obstacle_of, power_off_advice, without_old_releases
+from volstore.registry.health.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label, per_namespace
+from volstore.registry.health.replicas.cures import gathering, installing, lacks_a_copy
 from volstore.registry.health.replicas.sick_hosts import switching_off
+from volstore.registry.health.wording import (
+    absence,
+    named_obstacle,
+    obstacle_of,
+    power_off_advice,
+    without_old_releases,
+)
 
 SERVICE_DOWN = declare("service-down", PROBLEM, "A service should run, and doesn't work.", IN_TEXT)
 SERVICE_FAILING = declare("service-failing", PROBLEM, "A service fails repeatedly.", IN_TEXT)

@@ -8,11 +8,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from volstore.common.quorum import majority
 from volstore.registry.core.failover.rules import is_automatic
 from volstore.registry.core.nodes.rows import reported
-from volstore.registry.core.problem import NOTICE, Problem, declare, per_namespace
 from volstore.registry.core.standbys.queue import volumes_of
 from volstore.registry.core.standbys.rows import HOLDING
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Key
+from volstore.registry.health.problem import NOTICE, Problem, declare, per_namespace
 from volstore.registry.health.servers.status import ServerView
 
 FEW_SERVERS = declare(

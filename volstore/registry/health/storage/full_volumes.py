@@ -4,11 +4,11 @@ from collections.abc import Callable, Iterable, Iterator
 
 from volstore.common.text import bytes_text
 from volstore.registry.core.attachments.rows import Attachment
-from volstore.registry.core.problem import NOTICE, PROBLEM, Problem, declare, label, per_namespace
 from volstore.registry.core.replicas.room import FULL
 from volstore.registry.core.state import State
-from volstore.registry.core.usage.board import Board, Measured, Usage
 from volstore.registry.core.volumes.rows import Key, Volume
+from volstore.registry.health.problem import NOTICE, PROBLEM, Problem, declare, label, per_namespace
+from volstore.registry.health.storage.board import Board, Measured, Usage
 
 _CURE = "Delete files in the volume, or grow it with `volstore volume expand --size SIZE {volume}`."
 VOLUME_FULL = declare("volume-full", PROBLEM, "A volume with a writer has used 95% of its bytes or inodes.", _CURE)

@@ -10,15 +10,15 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
-from volstore.registry.core.attachments.unreachable import Place, place_of
+from volstore.registry.core.attachments.reach import Place, place_of
 from volstore.registry.core.lifecycle import guards
 from volstore.registry.core.state import State
-from volstore.registry.core.usage.storage_board import Contents, Items
-from volstore.registry.core.volumes import census
-from volstore.registry.core.volumes.changed import Changed
 from volstore.registry.core.volumes.queries import VolumeQuery
 from volstore.registry.core.volumes.rows import Key, Volume
+from volstore.registry.health import census
+from volstore.registry.health.changed import Changed
 from volstore.registry.health.storage import storages
+from volstore.registry.health.storage.storage_board import Contents, Items
 from volstore.registry.health.storage.storages import Storage, StorageKey, Taker
 from volstore.registry.health.volumes.unreachable import PLACES, Placed
 

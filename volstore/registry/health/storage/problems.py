@@ -14,16 +14,23 @@ from volstore.registry.core.lifecycle.disks import lives
 from volstore.registry.core.lifecycle.rows import VolumeSnapshot, newest_sound
 from volstore.registry.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.registry.core.nodes.naming import node_name
-from volstore.registry.core.problem import IN_TEXT, MOST_WORDED, NOTICE, PROBLEM, REST, Problem, declare
 from volstore.registry.core.replicas.room import FULL
 from volstore.registry.core.schedules.rows import OFF
 from volstore.registry.core.schedules.running import NEWEST_KEPT
 from volstore.registry.core.state import State
-from volstore.registry.core.usage.storage_board import GROUP_METADATA, INODES, NEARLY_FULL, POOL_METADATA, SPACE, Limit
 from volstore.registry.core.volume_backups import catalogue
-from volstore.registry.core.volumes import census
 from volstore.registry.core.volumes.rows import Volume
+from volstore.registry.health import census
+from volstore.registry.health.problem import IN_TEXT, MOST_WORDED, NOTICE, PROBLEM, REST, Problem, declare
 from volstore.registry.health.storage import ledgers, storages
+from volstore.registry.health.storage.storage_board import (
+    GROUP_METADATA,
+    INODES,
+    NEARLY_FULL,
+    POOL_METADATA,
+    SPACE,
+    Limit,
+)
 
 STORAGE_NEARLY_FULL = declare("storage-nearly-full", NOTICE, "A storage is 80% full.", IN_TEXT, is_warning=True)
 STORAGE_FULL = declare("storage-full", PROBLEM, "A storage is 95% full.", IN_TEXT)

@@ -14,7 +14,8 @@ from volstore.registry.core.lifecycle.rows import VolumeSnapshot
 from volstore.registry.core.nodes.rows import Fingerprint
 from volstore.registry.core.rules import lowered
 from volstore.registry.core.state import State
-from volstore.registry.core.usage.storage_board import (
+from volstore.registry.core.volumes.rows import Topology, Volume
+from volstore.registry.health.storage.storage_board import (
     CURRENT_SECONDS,
     SPACE,
     Contents,
@@ -23,7 +24,6 @@ from volstore.registry.core.usage.storage_board import (
     Report,
     StorageBoard,
 )
-from volstore.registry.core.volumes.rows import Topology, Volume
 
 VOLUMES, SNAPSHOTS, BIN, KEPT = USES = "volumes", "snapshots", "bin", "kept"
 

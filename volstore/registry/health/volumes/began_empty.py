@@ -9,14 +9,14 @@ from itertools import islice
 from volstore.registry.core.kept.rows import REVERTED
 from volstore.registry.core.lifecycle.disks import lives
 from volstore.registry.core.lifecycle.rows import SECOND
-from volstore.registry.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
 from volstore.registry.core.standbys.rows import DeclaredService
 from volstore.registry.core.standbys.states import service_command
 from volstore.registry.core.state import State
 from volstore.registry.core.volume_backups import catalogue
 from volstore.registry.core.volume_backups.rows import Saved
-from volstore.registry.core.volumes.census import Sorting
 from volstore.registry.core.volumes.rows import Key, Volume, dates
+from volstore.registry.health.census import Sorting
+from volstore.registry.health.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
 from volstore.registry.health.services.problems import all_volumes
 from volstore.registry.health.volumes.ways_back import Way, from_backups, ways_back
 

@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from volstore.registry.core.group_locks import granting
 from volstore.registry.core.group_locks.rows import Ticket
 from volstore.registry.core.nodes.naming import node_name
-from volstore.registry.core.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.registry.core.state import State
-from volstore.registry.core.wording import absence, for_people
+from volstore.registry.health.problem import IN_TEXT, PROBLEM, Problem, declare
+from volstore.registry.health.wording import absence, for_people
 
 LOCK_STUCK = declare("turn-stuck", PROBLEM, "A host doesn't finish its change of a shared volume group.", IN_TEXT)
 LONG_MINUTES = 2

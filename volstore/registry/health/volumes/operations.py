@@ -14,10 +14,10 @@ from volstore.registry.core.lifecycle.queue import placement
 from volstore.registry.core.lifecycle.queue.kinds import job_kind, node_choice
 from volstore.registry.core.lifecycle.rows import ASSIGNED, LEAKED, NEVER, SECOND, Disk, VolumeOperation, full_operation
 from volstore.registry.core.nodes.executors import executors
-from volstore.registry.core.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Volume
 from volstore.registry.health.backups.problems import BACKUP_FAILS
+from volstore.registry.health.problem import IN_TEXT, PROBLEM, Problem, declare
 
 STORAGE_LEAKED = declare("storage-leaked", PROBLEM, "A failed operation may have left a disk behind.", IN_TEXT)
 OPERATION_FAILS = declare(

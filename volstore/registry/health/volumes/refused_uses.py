@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 
 from volstore.registry.core.nodes.naming import node_name
-from volstore.registry.core.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.registry.core.refused.waiting import is_current
 from volstore.registry.core.state import State
+from volstore.registry.health.problem import IN_TEXT, PROBLEM, Problem, declare
 
 START_REFUSED = declare("start-refused", PROBLEM, "A container, a unit or fstab is refused its volume.", IN_TEXT)
 

@@ -7,11 +7,11 @@ from itertools import islice
 from volstore.registry.core.lifecycle.disks import lives
 from volstore.registry.core.lifecycle.rows import SECOND, is_inconsistent
 from volstore.registry.core.namespaces.rows import DEFAULT_NAMESPACE
-from volstore.registry.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare
 from volstore.registry.core.schedules.rows import OFF, VolumeSchedule
 from volstore.registry.core.state import State
-from volstore.registry.core.volumes.census import Sorting
 from volstore.registry.core.volumes.rows import Volume
+from volstore.registry.health.census import Sorting
+from volstore.registry.health.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare
 
 SNAPSHOTS_INCONSISTENT = declare(
     "snapshots-inconsistent",

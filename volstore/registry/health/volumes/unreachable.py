@@ -13,15 +13,15 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from volstore.common.text import printable, shortened
-from volstore.registry.core.attachments.unreachable import Place, Places, place_of
+from volstore.registry.core.attachments.reach import Place, Places, place_of
 from volstore.registry.core.facts.values import advice
 from volstore.registry.core.nodes.naming import node_name
-from volstore.registry.core.replicas.cures import has_lost_both_hosts
 from volstore.registry.core.state import State
 from volstore.registry.core.volume_backups import catalogue
-from volstore.registry.core.volumes.census import Sorting, rows
 from volstore.registry.core.volumes.queries import VolumeKeys
 from volstore.registry.core.volumes.rows import Key, Volume
+from volstore.registry.health.census import Sorting, rows
+from volstore.registry.health.replicas.cures import has_lost_both_hosts
 
 _NAMED = 3
 

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from volstore.common.text import command_line
-from volstore.registry.core.attachments.unreachable import has_no_host
+from volstore.registry.core.attachments.reach import has_no_host
 from volstore.registry.core.classes.rows import GuardedClass
 from volstore.registry.core.facts.values import advice
 from volstore.registry.core.kept import snapshot_sources

@@ -5,10 +5,10 @@ The rules for claims refuse such a writer, but a claim that an earlier release h
 
 from collections.abc import Iterator, Sequence
 
-from volstore.registry.core.problem import PROBLEM, Problem, declare, label
 from volstore.registry.core.rules import quoted
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Volume
+from volstore.registry.health.problem import PROBLEM, Problem, declare, label
 
 TWO_WRITERS = declare(
     "two-writers",

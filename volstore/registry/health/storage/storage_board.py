@@ -7,7 +7,7 @@ node repeats it every 20 seconds, so a fault needs no command to come or to go.
 from collections.abc import Callable
 
 from volstore.registry.core.store.frozen import Frozen
-from volstore.registry.core.usage.board import SharedBoard
+from volstore.registry.health.storage.board import SharedBoard
 
 CURRENT_SECONDS = 75.0
 """A report that is older has missed three rounds, and says nothing about the present."""

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from volstore.common.text import shortened
 from volstore.protocol.crashes import DAMAGED
 from volstore.registry.core.nodes.rows import reported, why_unwritable
-from volstore.registry.core.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.registry.core.state import State
+from volstore.registry.health.problem import IN_TEXT, PROBLEM, Problem, declare
 
 NODE_DISK = declare("node-disk", PROBLEM, "A host's own disk is full or has failed.", "Make room there, or repair it.")
 DAMAGE = declare("node-file-system", PROBLEM, "A host's own file system has recorded errors.", IN_TEXT)

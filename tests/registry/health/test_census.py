@@ -20,20 +20,19 @@ from volstore.registry.api.health import catching_up, metrics
 from volstore.registry.api.health.report import health_view
 from volstore.registry.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.registry.core.notify.rows import WEBHOOK, Told
-from volstore.registry.core.problem import REST
-from volstore.registry.core.usage.board import Board
-from volstore.registry.core.usage.storage_board import SPACE, Contents, Limit, Report, StorageBoard
 from volstore.registry.core.volume_backups import catalogue
-from volstore.registry.core.volumes import census
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.registry.core.volumes.queries import VolumeQuery
 from volstore.registry.core.volumes.rows import Topology
-from volstore.registry.health import checks
+from volstore.registry.health import census, checks
 from volstore.registry.health.backups import backed_up, notices
 from volstore.registry.health.backups import problems as backup_problems
+from volstore.registry.health.problem import REST
 from volstore.registry.health.safety import has_recent_backup
 from volstore.registry.health.storage import ledgers, storages
 from volstore.registry.health.storage import problems as storage_problems
+from volstore.registry.health.storage.board import Board
+from volstore.registry.health.storage.storage_board import SPACE, Contents, Limit, Report, StorageBoard
 from volstore.registry.health.volumes.unreachable import PLACES
 
 

@@ -16,9 +16,9 @@ from weakref import WeakKeyDictionary
 from volstore.registry.core.state import State
 from volstore.registry.core.store.frozen import NOTHING
 from volstore.registry.core.volume_backups import catalogue
-from volstore.registry.core.volumes.changed import Changed
 from volstore.registry.core.volumes.queries import VolumeKeys, VolumeQuery
 from volstore.registry.core.volumes.rows import Key, Volume
+from volstore.registry.health.changed import Changed
 
 AT_ONCE = 200
 """One step looks at about so many volumes, which takes a few milliseconds at most."""

@@ -2,7 +2,7 @@
 
 from tests.problems import of_registry, of_volume
 from tests.registry.core.machine import Machine, fingerprint, node, put_node, put_volumes, volume
-from volstore.registry.core.attachments.unreachable import has_no_host
+from volstore.registry.core.attachments.reach import has_no_host
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.registry.core.nodes.rows import NodeInfo
 from volstore.registry.core.volumes.rows import Topology
