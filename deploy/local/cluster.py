@@ -29,7 +29,7 @@ import secured
 from volstore.cli.nodes.heartbeats import Heartbeats
 from volstore.client import ClientError, Connection, SyncClient
 from volstore.client.connection import DEFAULT_ADDRESS
-from volstore.common.text import host_and_port
+from volstore.common.addresses import host_and_port
 from volstore.linux.mounts import mountinfo
 from volstore.registry.server.sample import sample_report
 from volstore.terminal import contexts

@@ -9,7 +9,7 @@ import pytest
 from tests.registry.server.config.helpers import configured
 from volstore.agent.config import ConfigError, Server, load
 from volstore.agent.settings import SETTINGS, TABLE
-from volstore.common.text import host_and_port
+from volstore.common.addresses import host_and_port
 
 pytestmark = pytest.mark.usefixtures("clean_surroundings")
 

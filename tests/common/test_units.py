@@ -4,7 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from volstore.common.units import MAX_INT64, format_duration, parse_duration, parse_size
+from volstore.common.sizes import parse_size
+from volstore.common.units import MAX_INT64, format_duration, parse_duration
 
 
 @pytest.mark.parametrize(

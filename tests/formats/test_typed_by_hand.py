@@ -7,7 +7,7 @@ import pytest
 from volstore.agent.config import load
 from volstore.cli.acl.policy_faults import explanation
 from volstore.common.settings import ConfigError
-from volstore.common.units import size_doubt
+from volstore.common.sizes import size_doubt
 from volstore.formats.hcl import class_file, volume_file
 from volstore.formats.toml import toml
 from volstore.hosts.node import settings as node_settings

@@ -34,7 +34,8 @@ from volstore.terminal.names import (
     FirstScreen,
 )
 from volstore.terminal.output import FORMS, Failed, complain, echo, read_form, show_warnings
-lazy from volstore.common.units import parse_duration, parse_size, size_doubt
+lazy from volstore.common.sizes import parse_size, size_doubt
+lazy from volstore.common.units import parse_duration
 lazy from volstore.terminal import watching
 lazy from volstore.terminal.output import paged
 

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 from volstore.client import Connection
 from volstore.client.connection import servers_of
 from volstore.common import other_servers
-from volstore.common.text import is_loopback
+from volstore.common.addresses import is_loopback
 from volstore.common.text_files import read_text
 from volstore.terminal.output import Failed, write_private
 

@@ -1,4 +1,4 @@
-"""The command line takes every command that a cure names: in a kind's declaration, or in the source of its check."""
+"""The command line takes every command that a cure names: in a kind's declaration, or in the source of health."""
 
 import ast
 import re
@@ -14,23 +14,7 @@ from volstore.registry.health import checks
 from volstore.registry.health.problem import KINDS, Problem
 from volstore.terminal.names import SECOND_NAMES
 
-SOURCE = Path(checks.__file__).parents[2]
-WORDING = [
-    "wording",
-    "backups/restored",
-    "backups/at_stake",
-    "attachments/unreachable",
-    "failover/devices",
-    "failover/brakes",
-]
-"""These modules of the core word parts of other modules' problems."""
-FILES = [
-    path
-    for area in ("core", "health", "api")
-    for path in sorted((SOURCE / area).rglob("*.py"))
-    if "= declare(" in path.read_text()
-]
-FILES += [SOURCE / f"core/{name}.py" for name in WORDING]
+FILES = sorted(Path(checks.__file__).parent.rglob("*.py"))
 SAMPLES = {"SIZE": "1GiB", "DURATION": "1h"}
 
 
@@ -73,7 +57,7 @@ def built_by(call, path):
         return ""
     if helper == "_command":
         verb, ids = f"volume {verb}", ["1", *ids]
-    elif helper == "advice" and path.parent.name == "volume_backups":
+    elif helper == "advice" and path.parent.name == "backups":
         verb, ids = f"volume backup {verb}", ["1"]
     elif verb == "node fence-device set":  # The sentence adds the second argument.
         ids.append("PROGRAM")

@@ -11,7 +11,7 @@ from functools import partial
 from msgspec import Struct
 from msgspec.structs import replace
 
-from volstore.common.text import without_node_ids
+from volstore.protocol.shown import without_node_ids
 from volstore.registry.api.common.paging import rendered
 from volstore.registry.api.common.resource import Watched, immediate
 from volstore.registry.api.common.schemas import NAME

@@ -12,7 +12,8 @@ from functools import partial
 
 from volstore.common.text import command_line, shortened
 from volstore.protocol import phrases
-from volstore.protocol.volume_users import SERVICE, UNKNOWN, User, listed, users_in_words, users_of
+from volstore.protocol.shown import ending_command, users_in_words
+from volstore.protocol.volume_users import SERVICE, UNKNOWN, User, listed, users_of
 from volstore.registry.core.attachments.rows import HostClaim
 from volstore.registry.core.claims.holders import claims_of, holders, named_words
 from volstore.registry.core.claims.rows import Allocation, Claim
@@ -248,7 +249,7 @@ def _how_to_free(state: State, allocation: Allocation, users: list[User], *, unm
                 key := (claim.namespace, claim.volume_id)
             ):
                 return f"free it with: {service_command('stop', state.standbys.queue_of(key))}"
-    if all(commands := [user.ending() for user in users]):
+    if all(commands := [ending_command(user) for user in users]):
         return f"free it on that host with: {' && '.join(commands)}"
     return "volstore mounts on that host shows what to stop" if users[0].kind == UNKNOWN else "stop that to free it"
 

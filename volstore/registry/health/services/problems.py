@@ -8,8 +8,9 @@ from collections.abc import Iterable, Iterator
 
 from volstore.common.text import command_line
 from volstore.protocol.service_states import MAINTENANCE, RUNNING
+from volstore.protocol.shown import PLACES_CURE
 from volstore.protocol.volume_users import listed
-from volstore.protocol.work import EMPTY, PLACES_CURE
+from volstore.protocol.work import EMPTY
 from volstore.registry.core.failover.rules import is_automatic
 from volstore.registry.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.registry.core.nodes.naming import node_name
