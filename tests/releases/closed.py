@@ -68,13 +68,13 @@ def _closed_part(name, content):
     if content is None:
         return []
     if name.startswith(FOLDERS) or name in FILES or name in imported_files(HERE, WITH_THEIR_IMPORTS):
-        return [ast.dump(part) for part in _code(content)] if name.endswith(".py") else content
+        return [ast.dump(part) for part in code_of(content)] if name.endswith(".py") else content
     if names := _closed_names().get(name):
-        return [ast.dump(part) for part in _code(content) if getattr(part, "name", None) in names]
+        return [ast.dump(part) for part in code_of(content) if getattr(part, "name", None) in names]
     return []
 
 
-def _code(content):
+def code_of(content):
     """A module's statements, without the strings that only document something."""
     module = ast.parse(content)
     for node in ast.walk(module):
