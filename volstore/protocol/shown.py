@@ -4,16 +4,8 @@ import re
 import shlex
 from collections.abc import Sequence
 
-from volstore.protocol.tunnel import INTERFACE, PORT
 from volstore.protocol.volume_users import BACKUP_USER, CONTAINER, FSTAB, LONGEST_PATH, MOUNT, SERVICE, User, listed
 
-FIREWALL_CURE = (
-    f"let the firewall accept UDP port {PORT} from the other hosts, and all traffic on the interface {INTERFACE}. With "
-    f"nftables, run `nft insert rule inet filter input udp dport {PORT} accept` and `nft insert rule inet filter input "
-    f"iifname {INTERFACE} accept`, and add both rules to /etc/nftables.conf. With ufw, set IPV6=yes in "
-    f"/etc/default/ufw, because the tunnel has IPv6 inside, and run `ufw reload`, `ufw allow {PORT}/udp` and "
-    f"`ufw allow in on {INTERFACE}`"
-)
 PLACES_CURE = (
     "If a place has data already, or the image has files there, copy those into the new folder while the service is "
     "stopped. If the service needs nothing of a place after a move, mount it read-only (:ro), bind a folder below "

@@ -27,6 +27,7 @@ from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Volume
 from volstore.registry.health.replicas import cures
 from volstore.registry.health.replicas.problems import is_being_made
+from volstore.registry.health.replicas.reasons import reason_of
 from volstore.registry.health.storage.storage_board import StorageBoard
 from volstore.registry.health.wording import for_people
 from volstore.registry.http import toolkit as http
@@ -132,7 +133,7 @@ def _copy_view(state: State, row: ReplicatedDisk, own: Condition, other: Conditi
         node_id=own.node_id,
         node_name=host_name(state, own.node_id),
         percent=own.percent,
-        reason=own.reason,
+        reason=reason_of(own),
         state=own.state,
     )
 

@@ -16,7 +16,8 @@ from volstore.protocol.replicas import (
     UNLISTED,
     WENT_BACK,
 )
-from volstore.registry.core.replicas.condition import conditions
+from volstore.registry.core.replicas.condition import CAUSES, conditions
+from volstore.registry.health.replicas.reasons import REASONS, reason_of
 from volstore.registry.health.safety import has_two_copies
 
 
@@ -68,4 +69,8 @@ def test_no_copy_is_catching_up_once_the_only_current_copy_went_back(requests, d
 def test_a_command_in_a_long_reason_is_whole_or_left_out(words, ending):
     machine = healthy()
     sees(machine, "b", fault=DISK_FAILED, detail=f"{'word ' * words}run `lvchange -an vg0/pool && lvconvert vg0/pool`")
-    assert conditions(machine.state, machine.state.replicas.get(DISK))[1].reason.endswith(ending)
+    assert reason_of(conditions(machine.state, machine.state.replicas.get(DISK))[1]).endswith(ending)
+
+
+def test_each_cause_has_words():
+    assert tuple(REASONS) == CAUSES

@@ -22,6 +22,7 @@ from volstore.registry.core.volume_backups import catalogue
 from volstore.registry.core.volumes.rows import Volume, dated
 from volstore.registry.health.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
 from volstore.registry.health.replicas import check_problems, cures, sick_hosts
+from volstore.registry.health.replicas.reasons import reason_of, short_reason_of
 from volstore.registry.health.replicas.tunnel_problems import is_moving
 from volstore.registry.health.wording import for_people
 
@@ -220,7 +221,7 @@ class _Wording:
                 why = f"{host} holds all reads and writes until it reaches the other copy, or may go on alone"
                 yield _Trouble(VOLUME_FROZEN, one.node_id, f"{why}. If that lasts, {_see_log(host)}")
             if one.state == CURRENT and one.cause == replicas.STUCK:
-                yield _Trouble(COPY_STUCK, one.node_id, f"{one.reason}; {_see_log(host)}")
+                yield _Trouble(COPY_STUCK, one.node_id, f"{reason_of(one)}; {_see_log(host)}")
 
     def _in_doubt(self) -> _Trouble:
         nodes = doubt.silent_nodes(self._state, self.row)
@@ -320,7 +321,7 @@ class _Wording:
             replicas.DISK_FAILED: "Mend that storage or make room in it, and the copy returns by itself",
             replicas.NEEDS_RESET: "Reset that host; an ordinary shutdown may hang",
         }.get(own.cause)
-        reason = own.short_reason if self._is_one_of_many else own.reason
+        reason = short_reason_of(own) if self._is_one_of_many else reason_of(own)
         return f"the copy on {host} is away, because {reason}" + (f". {cure}" if cure else "")
 
     def _about_link(self) -> str:

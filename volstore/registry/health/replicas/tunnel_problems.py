@@ -2,8 +2,8 @@
 
 from collections.abc import Iterable, Iterator
 
-from volstore.protocol.shown import FIREWALL_CURE
 from volstore.protocol.tunnel import BLOCKED, FAULT, KEY
+from volstore.protocol.tunnel_firewall import FIREWALL_CURE
 from volstore.protocol.volume_users import listed
 from volstore.registry.core.lifecycle.disks.lives import volume_on
 from volstore.registry.core.nodes.naming import host_name
