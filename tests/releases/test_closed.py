@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.process.builds import OPEN_LEVEL, RELEASES, VERSION
-from tests.releases import closed, trees
+from tests.releases import closed, trees, unreached
 from volstore.registry.core.commands import DECLARATIONS
 from volstore.registry.core.store.levels import LEVEL
 
@@ -74,6 +74,7 @@ def edited(name, old="", new="CHANGED = 1\n"):
         ("cluster/net/transport.py",),
         ("volstore/registry/core/codec.py",),
         ("volstore/registry/core/volumes/merging.py", "has strict_register on", "is strict"),
+        ("volstore/registry/core/nodes/naming.py", "node.name else id", "node.name else id[:8]"),
         ("volstore/registry/core/legacy/commands.py",),
         ("volstore/registry/core/store/snapshot.py",),
         ("volstore/registry/core/__init__.py",),
@@ -98,6 +99,13 @@ def test_a_change_to_what_servers_store_apply_or_send_needs_a_level(change):
         ("volstore/registry/health/checks.py",),
         ("volstore/registry/api/volumes/endpoints.py",),
         ("volstore/registry/health/storage/problems.py",),
+        ("volstore/registry/health/wording.py", "stop that to free it", "stop that user"),
+        ("volstore/registry/health/replicas/cures.py", "set up fresh hosts", "set up new hosts"),
+        ("volstore/registry/health/replicas/reasons.py", "its host is down", "the host is down"),
+        ("volstore/registry/health/services/brakes.py", "if that was right", "if that was meant"),
+        ("volstore/registry/api/claims/endpoints.py", "has a claim on volume", "claims volume"),
+        ("volstore/registry/http/errors.py", "can't take part in", "is no part of"),
+        ("volstore/protocol/shown.py", "If a place has data already", "If a place has data"),
         ("volstore/registry/http/server/server.py",),
         ("volstore/cli/services.py",),
         ("volstore/hosts/node/daemon.py",),
@@ -177,6 +185,34 @@ def test_every_declared_command_is_closed():
 def sources(*folders):
     files = [file for folder in folders for file in (trees.HERE / folder).rglob("*.py")]
     return [(file.relative_to(trees.HERE).as_posix(), file.read_text()) for file in files]
+
+
+def frozen_files():
+    return closed.imported_files(trees.HERE, ("volstore.registry.core.fsm",))
+
+
+def test_the_core_has_only_what_the_state_machine_imports():
+    unused = {name for name, _ in sources("volstore/registry/core")} - frozen_files()
+    assert not unused, "move these modules to volstore/registry/health/, or to their readers"
+
+
+def test_frozen_files_have_no_wording_that_appliers_dont_reach():
+    """Two modules are left out, because programs recognise messages by their phrases, which therefore never change."""
+    files = frozen_files() - {"volstore/protocol/phrases.py", "volstore/protocol/refusals.py"}
+    found = unreached.sentences({name: (trees.HERE / name).read_text() for name in files})
+    assert not found, "move these to volstore/registry/health/, or to their readers, so that rewording needs no level"
+
+
+def test_only_an_unreached_sentence_is_found():
+    appliers = "def _apply(): return texts.refusal()\nDeclaration(_apply)"
+    texts = """
+def refusal(): return STORED
+STORED = "the volume is in use"
+def cure(): return f"stop it on that host, {ADVICE}"
+ADVICE = "or switch that host off"
+def count(): "This docstring is no message."; return 1
+"""
+    assert unreached.sentences({"appliers.py": appliers, "texts.py": texts}) == ["texts.py: ADVICE", "texts.py: cure"]
 
 
 def test_the_rule_knows_every_message_that_a_server_decodes():

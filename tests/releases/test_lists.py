@@ -10,6 +10,11 @@ from volstore.protocol.volume_facts import FACTS
 from volstore.registry.core.store import levels
 
 RECORDS = {path.parent.name: json.loads(path.read_text()) for path in trees.RECORDS.glob("*/lists.json")}
+NEVER_READ = {
+    *("ADDRESS", "BYTES", "GROUPED", "HOST", "OF_A_BREAK", "OF_VOLUMES", "PLAIN_NAME", "SHARED", "SIZE", "UNSEEN"),
+    "REASONS",  # Appliers read only its keys, which are CAUSES in core/replicas/condition.py.
+}
+"""Releases up to 0.8 had these lists in frozen files, although no applier read them."""
 
 
 @pytest.fixture(scope="module")
@@ -21,7 +26,8 @@ def present(tmp_path_factory):
 def test_each_list_of_a_release_is_still_there_with_the_same_content(release, present):
     """A list may move to another module, such as one in core/legacy/, and may get another name."""
     contents = [content for _, content in present]
-    changed = [name for name, content in RECORDS[release] if content not in contents]
+    changed = [name for name, content in RECORDS[release] if content not in contents and name not in NEVER_READ]
+    assert all(list(content) in contents for name, content in RECORDS[release] if name == "REASONS")
     assert not changed, f"{release} reads these lists in its commands: leave them, and make new ones for a new rule"
 
 

@@ -1,6 +1,6 @@
 """Finds the sentences in frozen files that no applier can reach. Such a sentence needs a level for no good reason.
 
-Calls are followed by name alone. So a sentence may be missed, but a sentence that is found is certainly unreached.
+Calls are followed by name alone. So a sentence may be missed, if something else has the name of its function.
 """
 
 import ast
@@ -18,7 +18,7 @@ def sentences(sources):
     for file, content in sources.items():
         for node in code_of(content):
             match node:
-                case ast.FunctionDef(name=name) | ast.Assign([ast.Name(name)]) if not _declares(node):
+                case ast.FunctionDef(name=name) | ast.Assign([ast.Name(name)]):
                     waiting.setdefault(name, []).append((file, node))
                 case _:
                     left.append(node)
@@ -26,11 +26,6 @@ def sentences(sources):
         for part in ast.walk(left.pop()):
             left += [node for _, node in waiting.pop(getattr(part, "id", getattr(part, "attr", "")), ())]
     return sorted(f"{file}: {name}" for name, each in waiting.items() for file, node in each if _has_sentence(node))
-
-
-def _declares(node):
-    """A declaration of a command or of a kind of operation takes effect although nothing names it."""
-    return isinstance(node, ast.Assign) and re.search(r"\b(Declaration|declare)\(", ast.unparse(node))
 
 
 def _has_sentence(node):

@@ -76,7 +76,7 @@ class Check(NamedTuple):
     """`of_cluster` finds all problems of some kinds. A volume's problems are those among them that carry its ID.
 
     `of_cluster` must not read all volumes, nor all rows of a table that has a row for each volume. It reads the groups
-    of a `Sorting` instead (core/volumes/census.py).
+    of a `Sorting` instead (census.py).
 
     Give `of_volume` too if that would be slow, or would miss entries that stand for several volumes. Its texts must
     name no volume of another namespace, because the reader may not be allowed to see that.

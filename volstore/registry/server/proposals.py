@@ -1,4 +1,5 @@
-"""Checks a command before it is proposed: every member must know its kind, and must be able to decode it."""
+"""Checks a command before it is proposed: every member must know its kind, and must be able to decode it. Also says
+which members are too old to be let in."""
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass

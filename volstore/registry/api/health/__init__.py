@@ -1,1 +1,1 @@
-"""Answers "what is wrong?": the list of checks, and the report and the metrics that follow from that list."""
+"""Serves what the checks in volstore/registry/health/ find: the report, its metrics, and the counts of safety."""

@@ -30,6 +30,6 @@ node, and queued again until it succeeds. If a driver may still execute an earli
 the first (unanswered_attach.py).
 
 No time-out frees a disk. Only its node's report or a fence does (fences.py, failover/). After a restore, work also
-waits until the nodes have reported (restores/restored.py). The commands are in commands.py, and problems.py tells users
-what is stuck.
+waits until the nodes have reported (health/restores/waits.py). The commands are in commands.py, and
+health/nodes/problems.py tells users what is stuck.
 """

@@ -26,6 +26,7 @@ An attempt that began while the host's heartbeats still arrived never gives the 
 next attempt confirms that once the host is down. So a device that switches the wrong machine off frees nothing.
 
 Only the leader knows which hosts are silent, so it proposes BeginFence and ReviewFence (server/leader/fencing.py).
-Their appliers check again whatever the state can tell. devices.py says which devices may be used. brakes.py has the
-*brakes*: the rules that hold back a fence which is due, because it might do more harm than good.
+Their appliers check again whatever the state can tell. devices.py says which devices may be used.
+health/services/brakes.py has the *brakes*: the rules by which the leader holds back a fence which is due, because it
+might do more harm than good.
 """

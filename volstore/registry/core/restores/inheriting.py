@@ -2,7 +2,7 @@
 
 A restore leaves alone what mirrors the world. But a cluster that replaces a lost one has never seen most of that world,
 and the backup is all that is left of it. Where both know a disk, a name or a node, the present state wins. What is
-inherited may be outdated, so the hosts must report before it is relied on (restored.py).
+inherited may be outdated, so the hosts must report before it is relied on (health/restores/waits.py).
 """
 
 from collections.abc import Mapping

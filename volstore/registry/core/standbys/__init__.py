@@ -14,10 +14,10 @@ waits for the volume of a dead host. A standby is `waiting`, `called` when it ma
 
 A service with several volumes has one queue, that of its first volume. queue.py makes these transitions. services.py
 takes the hosts' reports about the service, and standing.py their reports about themselves. sickness.py decides when a
-sick holder must be switched off, and problems.py tells the operator. owner.py sets a service's state, and states.py
-says what that state rules out. inventories.py compares the standbys with the holder, and images.py follows updates.
-mounts.py finds a standby whose containers would miss the data. leftovers.py remembers what stays on a host after its
-turn, and what the owner has accepted.
+sick holder must be switched off, and health/services/problems.py tells the operator. owner.py sets a service's state,
+and states.py says what that state rules out. inventories.py compares the standbys with the holder, and images.py
+follows updates. mounts.py finds a standby whose containers would miss the data. leftovers.py remembers what stays on a
+host after its turn, and what the owner has accepted.
 
 The queue only decides the order of claims. The rules of claims and attachments decide whether a node may write.
 """

@@ -1,1 +1,2 @@
-"""How volumes and their storage fare. Changes of a volume's condition are in the log; figures and reports are not."""
+"""How volumes and their storage fare. Changes of a volume's condition are in the log; figures and reports are not
+(health/storage/)."""

@@ -1,5 +1,5 @@
-"""Says what a server can do about a command that a full namespace has refused (quota.py), so that the HTTP layer
-needn't know what fills namespaces."""
+"""Says what a server can do about a command that a full namespace has refused (core/quota.py), so that the HTTP
+layer needn't know what fills namespaces."""
 
 from volstore.registry.core.commands import Command, named_in
 from volstore.registry.core.kept.making_room import MakeRoom, can_make_room

@@ -1,5 +1,5 @@
-"""Warns of a schedule whose snapshots are all inconsistent. Nobody watches a schedule, so its user would otherwise
-learn of that only on the day of a revert."""
+"""Warns of a schedule whose snapshots fail, are late or are all inconsistent. Nobody watches a schedule, so its user
+would otherwise learn of that only on the day of a revert."""
 
 from collections.abc import Iterable, Iterator
 from itertools import islice
