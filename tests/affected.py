@@ -21,7 +21,7 @@ _HOST = (
     "volstore/hosts/node/",
     "volstore/hosts/run/",
     "volstore/setup/",
-    "volstore/plugins/",
+    "volstore/hosts/plugins/",
     "volstore/shipped/",
     "deploy/",
 )

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from tests.bench.options import Options
 from tests.bench.report import Row, short
-from tests.plugins.dir.small import MIB, Folder, file_system, sh
+from tests.hosts.plugins.dir.small import MIB, Folder, file_system, sh
 
 _IN_A_DIRECTORY = 1000
 

@@ -25,7 +25,7 @@ from tests.hosts.csi.world import until
 from tests.machines import image, lvm
 from tests.machines.cluster import Cluster
 from tests.machines.lab import Lab
-from volstore.plugins.dir.shared_folder import give_id
+from volstore.hosts.plugins.dir.shared_folder import give_id
 
 MOST_MIB = 64
 

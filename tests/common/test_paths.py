@@ -8,7 +8,7 @@ import pytest
 from cluster.disk import RealDisk
 from volstore.common import paths
 from volstore.hosts.node.backups import new_disk
-from volstore.plugins.replicated import lvm_filter, pool_file
+from volstore.hosts.plugins.replicated import lvm_filter, pool_file
 from volstore.registry.server import cluster_admin
 from volstore.setup import handover
 from volstore.tls import trust

@@ -17,7 +17,7 @@ from tests.real_hosts.paused_backups import recipe
 from tests.real_hosts.root import POSTGRESQL
 
 TARGET = f"rest:http://{HUB}:8000/"
-BANK = "/opt/source/tests/plugins/dir/bank.py"
+BANK = "/opt/source/tests/hosts/plugins/dir/bank.py"
 SOUND = f"python3 -c 'import runpy, sys; print(runpy.run_path(sys.argv[1])[\"is_sound\"](sys.argv[2]))' {BANK}"
 CLASSES = {"nfs": "nfs", "lvm": "lvm-own"}
 ACCOUNTS = """

@@ -9,7 +9,7 @@ from tests.machines.lab import at_once
 
 EXPORT = "/export/small"
 EXPORTING = f"exportfs -o rw,{{}},no_subtree_check 10.0.0.0/16:{EXPORT}"
-BANK = "/opt/source/tests/plugins/dir/bank.py"
+BANK = "/opt/source/tests/hosts/plugins/dir/bank.py"
 SOUND = f"python3 -c 'import runpy, sys; print(runpy.run_path(sys.argv[1])[\"is_sound\"](sys.argv[2]))' {BANK}"
 
 

@@ -8,8 +8,8 @@ import sys
 from pathlib import Path
 
 from volstore.hosts.csi.serving import serve
+from volstore.hosts.plugins.dir.plugin import DirPlugin
 from volstore.linux.mounts import mountinfo
-from volstore.plugins.dir.plugin import DirPlugin
 
 
 class Ext4(DirPlugin):

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.plugins.dir import bank
+from tests.hosts.plugins.dir import bank
 from tests.real_hosts.host import CHECKOUT
 from tests.real_hosts.lab import until
 

@@ -9,7 +9,7 @@ import pytest
 from tests.real_hosts.lab import until
 from tests.real_hosts.paused_backups import IS_PAUSING, Backups, recipe
 
-BANK = "sleep 3000 | python3 /opt/source/tests/plugins/dir/bank.py {}/db {} 0.002"
+BANK = "sleep 3000 | python3 /opt/source/tests/hosts/plugins/dir/bank.py {}/db {} 0.002"
 WITH_PYTHON = "--network=none -v /usr:/usr:ro -v /usr/lib:/lib:ro -v /lib64:/lib64:ro -v /opt/source:/opt/source:ro"
 WITH_PYTHON += " -e PATH=/usr/bin:/bin"
 RUN = """\
@@ -107,7 +107,7 @@ def test_the_default_backup_of_a_busy_service_is_restored_whole(backups, mode):
     a.sh(f"systemctl stop volstore-run-{volume}")
     a.sh(f"volstore volume create {volume}-copy --from-backup {volume}", 300)
     check = "import sys; from bank import is_sound; print(is_sound('/srv/copy/db'))"
-    checking = f'env PYTHONPATH=/opt/source/tests/plugins/dir python3 -B -c "{check}"'
+    checking = f'env PYTHONPATH=/opt/source/tests/hosts/plugins/dir python3 -B -c "{check}"'
     assert a.sh(f"volstore run {volume}-copy /srv/copy -- {checking} 2>/dev/null") == "True\n"
 
 

@@ -88,7 +88,7 @@ os.system("ip address add 10.99.0.1/24 dev tun0")
 time.sleep(600)
 """
 _ORDER = """/opt/volstore/bin/python -c '
-from volstore.plugins.replicated import vpn
+from volstore.hosts.plugins.replicated import vpn
 vpn.stop_agent_before_vpn(vpn.Machine(None), "10.99.0.1")' """
 
 

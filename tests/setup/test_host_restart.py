@@ -9,7 +9,7 @@ import pytest
 
 from volstore import shipped
 from volstore.cli.operator import host_restart
-from volstore.plugins.replicated import setup as replicated
+from volstore.hosts.plugins.replicated import setup as replicated
 from volstore.setup.machine import Machine
 from volstore.terminal.output import Failed
 

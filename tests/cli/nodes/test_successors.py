@@ -11,9 +11,9 @@ from volstore.cli.nodes import successors
 from volstore.cli.setup import node as setup_node
 from volstore.cli.setup import server as setup_server
 from volstore.client import HttpError
-from volstore.plugins.dir.plugin import FOLDER_KEY
-from volstore.plugins.lvm.controller import LOCAL_KEY, SHARED_KEY
-from volstore.plugins.replicated.settings import Settings
+from volstore.hosts.plugins.dir.plugin import FOLDER_KEY
+from volstore.hosts.plugins.lvm.controller import LOCAL_KEY, SHARED_KEY
+from volstore.hosts.plugins.replicated.settings import Settings
 from volstore.protocol.plugin_properties import Properties, attribute_prefix, socket_attribute
 from volstore.protocol.replicas import RESETS
 from volstore.setup import run_unit

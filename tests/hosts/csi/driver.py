@@ -21,9 +21,9 @@ from typing import Any
 import msgspec
 
 from volstore.hosts.csi.serving import Answer, Refusal, serve
+from volstore.hosts.plugins.dir.plugin import DirPlugin
 from volstore.linux import syscalls
 from volstore.linux.mounts import mountinfo
-from volstore.plugins.dir.plugin import DirPlugin
 
 SECRET = "correct horse battery staple"
 """The secret that `needs_secret` requires."""

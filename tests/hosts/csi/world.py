@@ -29,7 +29,9 @@ from volstore.protocol.work import Attachment, Claim, Operation, Revoked, Work
 PLUGIN = "dirs"
 PATIENCE_SECONDS = 60.0
 
-DRIVER = Program("tests.hosts.csi.driver", ("msgspec", "volstore.plugins.dir.plugin", "volstore.hosts.csi.serving"))
+DRIVER = Program(
+    "tests.hosts.csi.driver", ("msgspec", "volstore.hosts.plugins.dir.plugin", "volstore.hosts.csi.serving")
+)
 _AGENT = Program(
     "tests.hosts.csi.agent_process",
     ("volstore.hosts.node.reconcile.reconciler", "volstore.hosts.node.plugins.plugins", DRIVER.module),

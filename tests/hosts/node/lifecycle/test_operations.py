@@ -12,7 +12,7 @@ from volstore.hosts.node.lifecycle.operations import TakenAttempts, VolumeOperat
 from volstore.hosts.node.plugins.plugins import Plugin, take_fingerprint
 from volstore.hosts.node.settings import PluginSettings
 from volstore.hosts.node.work import RegistryUnavailable, lease_clock
-from volstore.plugins.dir.plugin import DirPlugin
+from volstore.hosts.plugins.dir.plugin import DirPlugin
 from volstore.protocol.work import Operation, Work
 
 MOUNT = {"mount": {}, "access_mode": {"mode": "SINGLE_NODE_SINGLE_WRITER"}}

@@ -13,8 +13,8 @@ import pytest
 
 from tests.hosts.csi.world import needs_root
 from tests.hosts.node.moments import long_write
-from tests.plugins.dir import bank
-from tests.plugins.dir.small import file_system, sh
+from tests.hosts.plugins.dir import bank
+from tests.hosts.plugins.dir.small import file_system, sh
 from volstore.hosts.node.moments import surveys
 from volstore.hosts.node.moments.passes import PAUSED, UNCHANGED, read_live
 from volstore.hosts.node.moments.writers import Writers

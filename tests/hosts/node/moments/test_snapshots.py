@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.hosts.csi.world import needs_root
-from tests.plugins.dir.small import sh
+from tests.hosts.plugins.dir.small import sh
 from tests.waiting import eventually
 from volstore.hosts.csi.calls import CallFailed
 from volstore.hosts.node.moments import snapshots

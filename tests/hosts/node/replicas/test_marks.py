@@ -10,7 +10,7 @@ from tests.hosts.node.replicas.scripted import FROZEN, PRIMARY, ScriptedHost, or
 from volstore.hosts.node.replicas import drbd, marks
 from volstore.hosts.node.replicas.rounds import UNHEARD_SECONDS
 from volstore.hosts.node.work import RegistryUnavailable
-from volstore.plugins.replicated.changes import write_loss
+from volstore.hosts.plugins.replicated.changes import write_loss
 from volstore.protocol.copy_checks import CheckOrders
 from volstore.protocol.replicas import BEHIND, CURRENT
 
