@@ -8,7 +8,7 @@ import pytest
 
 from tests.registry.core.replicas.cluster import hosts, work
 from tests.registry.ui.hosts import send
-from volstore.terminal.names import FIRST_SCREENS
+from volstore.terminal.command_names import FIRST_SCREENS
 
 
 @pytest.mark.parametrize("group", ["", "volume"])

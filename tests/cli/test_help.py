@@ -10,7 +10,7 @@ import pytest
 from tests.cli.conftest import Cli
 from volstore.cli import volstore
 from volstore.terminal import contexts
-from volstore.terminal.names import FIRST_SCREENS, INSTEAD, SECOND_NAMES
+from volstore.terminal.command_names import FIRST_SCREENS, INSTEAD, SECOND_NAMES
 
 
 def commands(group: click.Group, context: click.Context) -> Iterator[tuple[str, click.Command, click.Context]]:

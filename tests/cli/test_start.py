@@ -11,7 +11,7 @@ import click
 import pytest
 
 from volstore.cli import volstore
-from volstore.terminal.names import FIRST_SCREENS, SUMMARIES
+from volstore.terminal.command_names import FIRST_SCREENS, SUMMARIES
 
 pytestmark = pytest.mark.main_job
 

@@ -13,7 +13,7 @@ import yaml
 from tests.pasted import Step, outputs, steps
 from tests.process.agents import free_ports
 from volstore.cli import volstore
-from volstore.terminal.names import SECOND_NAMES
+from volstore.terminal.command_names import SECOND_NAMES
 
 ROOT = Path(__file__).parents[2]
 PAGES = (

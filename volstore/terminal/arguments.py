@@ -22,7 +22,7 @@ from click.shell_completion import CompletionItem
 from volstore.client import ClientError, Connection, SyncClient, from_environment
 from volstore.common.text_files import Unreadable, decode
 from volstore.terminal import contexts
-from volstore.terminal.names import (
+from volstore.terminal.command_names import (
     FIRST_SCREENS,
     INSTEAD,
     INSTEAD_OF_FLAGS,
@@ -218,7 +218,7 @@ class Commands(SingleDash, click.Group):
     """A group of commands that also accepts synonyms for some of them, and answers a mistyped command with the nearest.
 
     `--help-all` lists all of its commands but the second names, and `titles` has those to show under each title.
-    `--help` shows only the first screen of a group that has one. See `names.py`.
+    `--help` shows only the first screen of a group that has one. See `command_names.py`.
     """
 
     def __init__(self, *args: Any, titles: Mapping[str, Collection[str]] | None = None, **kwargs: Any) -> None:

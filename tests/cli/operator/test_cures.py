@@ -12,7 +12,7 @@ import pytest
 from volstore.cli import volstore
 from volstore.registry.health import checks
 from volstore.registry.health.problem import KINDS, Problem
-from volstore.terminal.names import SECOND_NAMES
+from volstore.terminal.command_names import SECOND_NAMES
 
 FILES = sorted(Path(checks.__file__).parent.rglob("*.py"))
 SAMPLES = {"SIZE": "1GiB", "DURATION": "1h"}

@@ -11,7 +11,7 @@ from tests.hosts.plugins.lvm.model import Model
 from volstore.hosts.csi.serving import Refusal
 from volstore.hosts.plugins.lvm.group import POOL
 from volstore.hosts.plugins.replicated import host, mappings, plugin, pool, settings, setup
-from volstore.hosts.plugins.replicated.names import volume_id_for
+from volstore.hosts.plugins.replicated.naming import volume_id_for
 from volstore.protocol import replica_notes
 from volstore.setup.machine import Machine
 

@@ -13,7 +13,7 @@ from volstore.hosts.csi.serving import Refusal
 from volstore.hosts.plugins.lvm import devices
 from volstore.hosts.plugins.lvm.group import POOL
 from volstore.hosts.plugins.replicated import POOL_KEY, copies, mappings, pool
-from volstore.hosts.plugins.replicated.names import names_of
+from volstore.hosts.plugins.replicated.naming import names_of
 
 NAMES, COPY = names_of(VOLUME, "c1"), {"volume_id": VOLUME, "copy_id": "c1"}
 

@@ -10,7 +10,7 @@ from volstore.hosts.csi.serving import Refusal
 from volstore.hosts.plugins.lvm import devices, repair
 from volstore.hosts.plugins.lvm.group import POOL
 from volstore.hosts.plugins.replicated import changes
-from volstore.hosts.plugins.replicated.names import names_of
+from volstore.hosts.plugins.replicated.naming import names_of
 from volstore.hosts.plugins.replicated.paths import locks_in
 from volstore.hosts.plugins.replicated.pool import GROUP_LOCK
 from volstore.linux.filesystem.lock_files import locked

@@ -9,7 +9,7 @@ import pytest
 from tests.registry.core.replicas.checking import found, runs_after, told
 from tests.registry.core.replicas.cluster import DISK, KEY, ask, create, held, pair, refusal, request, sees, shown
 from volstore.hosts.plugins.lvm.devices import device_of
-from volstore.hosts.plugins.replicated.names import names_of
+from volstore.hosts.plugins.replicated.naming import names_of
 from volstore.protocol.copy_checks import BadArea
 from volstore.protocol.replicas import ALONE, DETACHED, IN_STEP, LET_GO, PARTED, RESYNC, TAKE_OVER, WENT_BACK
 from volstore.registry.core.attachments.commands import FenceNode

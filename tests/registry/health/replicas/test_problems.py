@@ -8,7 +8,7 @@ from tests.problems import details, of_registry, of_volume, seen
 from tests.registry.core.attachments.helpers import report
 from tests.registry.core.replicas import troubles
 from tests.registry.core.replicas.cluster import DISK, KEY, pair, sees
-from volstore.hosts.plugins.replicated.names import names_of
+from volstore.hosts.plugins.replicated.naming import names_of
 from volstore.registry.api.health.metrics import families
 from volstore.registry.api.operator.causes import causes_of
 from volstore.registry.core.attachments.commands import FenceNode

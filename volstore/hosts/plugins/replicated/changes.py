@@ -16,7 +16,7 @@ from volstore.hosts.plugins.lvm.damage import LOST_TAG
 from volstore.hosts.plugins.lvm.declaration import REPLICATED_TAG
 from volstore.hosts.plugins.lvm.group import POOL, tag
 from volstore.hosts.plugins.lvm.space import size_in_words
-from volstore.hosts.plugins.replicated.names import CopyNames
+from volstore.hosts.plugins.replicated.naming import CopyNames
 from volstore.protocol.lost_blocks import LOSS_MARK
 
 VOLUME_KEY = "volume"

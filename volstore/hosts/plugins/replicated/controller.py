@@ -10,7 +10,7 @@ from volstore.hosts.csi.serving import Answer, Refusal
 from volstore.hosts.plugins.lvm import file_systems, programs
 from volstore.hosts.plugins.lvm.controller import DEFAULT_SIZE, capabilities_in, check_parameters, content_for, size_for
 from volstore.hosts.plugins.lvm.group import BLOCK
-from volstore.hosts.plugins.replicated.names import volume_id_for, volume_id_in
+from volstore.hosts.plugins.replicated.naming import volume_id_for, volume_id_in
 from volstore.protocol.replicas import CONTENT
 
 EXTENT = 4 * 2**20

@@ -10,7 +10,7 @@ from volstore.hosts.plugins.lvm import backups, damage, devices, programs
 from volstore.hosts.plugins.lvm.group import BLOCK, COPY
 from volstore.hosts.plugins.replicated import mappings
 from volstore.hosts.plugins.replicated.changes import CopyChanges
-from volstore.hosts.plugins.replicated.names import CopyNames, names_of, volume_id_in
+from volstore.hosts.plugins.replicated.naming import CopyNames, names_of, volume_id_in
 from volstore.hosts.plugins.replicated.node import serving
 from volstore.hosts.plugins.replicated.pool import Pool
 from volstore.linux.filesystem.files import sync_file_system

@@ -20,7 +20,7 @@ from volstore.hosts.plugins.lvm.file_systems import Capability, capability_of
 from volstore.hosts.plugins.lvm.group import BLOCK
 from volstore.hosts.plugins.lvm.locks import Locks
 from volstore.hosts.plugins.replicated import POOL_KEY
-from volstore.hosts.plugins.replicated.names import volume_id_in
+from volstore.hosts.plugins.replicated.naming import volume_id_in
 from volstore.hosts.plugins.replicated.trimming import Trimmer
 from volstore.linux import syscalls
 from volstore.linux.mounts import mountinfo

@@ -3,7 +3,7 @@
 Its answers are shaped by what the engines do with them:
 
 - Docker takes any error from Get for "no such volume", and then runs the container on an empty local volume of that
-  name. So Get answers from a copy of the names on disk (names.py). When it can't know, it closes the connection.
+  name. So Get answers from a copy of the names on disk (known_names.py). When it can't know, it closes the connection.
 - Docker repeats a request whose connection broke, but sends it without its body.
 - podman ignores an error that has status 200, and runs the container on a directory of its own. So every error has
   status 500.

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from volstore.drill import facts
+from volstore.drill import cluster_facts
 from volstore.drill.exchange import Answer
 from volstore.drill.report.verdict import own_volumes
 from volstore.drill.targets.target import Access, Proxy, TargetError, TargetServer
@@ -31,7 +31,7 @@ async def compared(index, history=None):
     rows = [{"Namespace": NAMESPACE, "ID": "b", "ModifyIndex": 8}]
     rows += [{"Namespace": "default", "ID": "a", "ModifyIndex": index}] if index else []
     answers = {"s1/v1/volumes": rows, "s1/v1/volume/csi/a/history": history}
-    return await facts.own_since({("default", "a"): 5}, Answering(answers), TARGET)
+    return await cluster_facts.own_since({("default", "a"): 5}, Answering(answers), TARGET)
 
 
 async def test_the_drills_own_volumes_dont_count():
@@ -57,7 +57,7 @@ async def test_a_volume_that_went_back_or_vanished_is_harmed(index, history):
 
 
 async def test_volumes_that_cant_be_listed_arent_called_unchanged():
-    assert not (await facts.own_since({}, Answering({}), TARGET)).check.passed
+    assert not (await cluster_facts.own_since({}, Answering({}), TARGET)).check.passed
 
 
 @pytest.mark.parametrize(
@@ -70,6 +70,6 @@ async def test_volumes_that_cant_be_listed_arent_called_unchanged():
 )
 async def test_a_proxy_must_lead_to_this_cluster(monkeypatch, behind, error):
     exchange = Answering({"s1/v1/operator/node": {"cluster_id": "c", "version": "1"}, "proxy/v1/operator/node": behind})
-    monkeypatch.setattr(facts, "Exchange", lambda access: exchange)
+    monkeypatch.setattr(cluster_facts, "Exchange", lambda access: exchange)
     with pytest.raises(TargetError, match=error):
-        await facts.read_facts(exchange, TARGET)
+        await cluster_facts.read_facts(exchange, TARGET)
