@@ -161,7 +161,7 @@ def _sample(addresses: str) -> Heartbeats:
 
     beats = Heartbeats(SyncClient(Connection(addresses), timeout=2.0, patience=0), report)
     for id in nodes:
-        beats.expect(id, report(id))
+        beats.schedule(id, report(id))
     return beats
 
 

@@ -24,11 +24,11 @@ async def test_a_node_is_heard_when_it_is_due_and_reported_again_when_it_is_forg
         return 1.0
 
     beats = Heartbeats(SyncClient(Connection(server.url), patience=0), report)
-    beats.expect("n1", 1000.0)
-    beats.expect("down", 0.0)
+    beats.schedule("n1", 1000.0)
+    beats.schedule("down", 0.0)
     await asyncio.to_thread(beats.beat)
     assert server.asked == []  # none is due yet
-    beats.expect("n1", 1.0)
+    beats.schedule("n1", 1.0)
     for _ in range(3):
         assert beats.seconds_left(60.0) <= 0.5
         await asyncio.sleep(beats.seconds_left(60.0))
