@@ -90,7 +90,7 @@ class Host:
     def ready(self) -> Host:
         until(lambda: self.fleet.node(self.id).get("CSINodePlugins", {}).get(PLUGIN, {}).get("Healthy"), self.text)
         until(lambda: self.run("mounts")[0] == 0, "the agent answers its users")
-        # What the servers say may stem from an earlier node agent, or from before they were away.
+        # What the servers say may stem from the previous process, or from before they were away.
         until(self._knows_that_it_is_ready, self.text)
         return self
 

@@ -1,1 +1,1 @@
-"""The Container Storage Interface: its messages, calls to drivers, and volstore's own two plugins."""
+"""The Container Storage Interface: its messages, calls to plugins, and what a plugin needs to answer those calls."""
