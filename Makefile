@@ -34,7 +34,7 @@ $(VENV)/.runs: deploy/local/run.lock pyproject.toml
 	@echo "Installing the program's libraries into $(VENV), once."
 	$(call install,deploy/local/run.lock,--clear)
 
-# What `make run` has installed stays, as its server may be running. Only an outdated environment is made anew.
+# What `make run` has installed stays, as its server may be running. Only an outdated environment is made again.
 $(VENV)/.quick: tests/quick.lock pyproject.toml
 	@echo "Installing the libraries of the program and of the quick tests into $(VENV), once."
 	$(call install,tests/quick.lock,$(if $(wildcard $@),--clear))

@@ -1,4 +1,4 @@
-"""Both hosts of a replicated volume start anew, and one copy lacks a block of which DRBD knows nothing."""
+"""Both hosts of a replicated volume restart, and one copy lacks a block of which DRBD knows nothing."""
 
 from tests.machines.lab import at_once
 from tests.machines.replicas import PATH, VOLUME

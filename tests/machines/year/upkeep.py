@@ -56,7 +56,7 @@ def growth(site, host, random):
 
 
 def replaced_copy(site, host, random):
-    """The ledger's copy goes to the third host, and a copy of the database is made anew in its place."""
+    """The ledger's copy goes to the third host, and a copy of the database is made again in its place."""
     volume = random.choice(VOLUMES)
     holder, old = site.roles(volume)
     (new,) = set(site.hosts.values()) - {holder, old} if volume == "ledger" else [old]

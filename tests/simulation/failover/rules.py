@@ -118,7 +118,7 @@ class Rules:
         said = isinstance(command, ReportAttachments) and command.node_id == host.name
         proven = isinstance(command, ReportFence) and command.result == "off"
         self._demand(said or proven or isinstance(command, FenceNode), f"no proof: {volume} left {host.name}")
-        # A restore brings back claims of earlier boots, which their host ends while it has the volume anew.
+        # A restore brings back claims of earlier boots, which their host ends while it has the volume again.
         writes = host.mounted.get(volume) == user if said else volume in host.mounted
         self._demand(not writes, f"no proof: {volume} left {host.name}, which can write it")
 

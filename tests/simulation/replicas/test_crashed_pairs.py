@@ -1,4 +1,4 @@
-"""Both hosts start anew, and only one of their copies has every write."""
+"""Both hosts restart, and only one of their copies has every write."""
 
 import pytest
 from msgspec.structs import replace

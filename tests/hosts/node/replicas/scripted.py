@@ -103,7 +103,7 @@ class ScriptedHost:
 
     async def call_plugin(self, plugin_id, name, request):
         assert request.get("pool", "vg0") == "vg0"
-        self._did(name, "anew" * request.get("may_create", False))
+        self._did(name, "again" * request.get("may_create", False))
         if self.plugin_error:
             raise CallFailed(name, self.plugin_error, "no")
         return {"data_device": "data", "meta_device": "metadata"}

@@ -19,7 +19,7 @@ def see(resyncs, now, *states, left=100):
         resyncs.look(seen, now, left, has_lost_disk=seen == WITHOUT_DISK)
 
 
-@pytest.mark.parametrize("end", [SEEKING, SOURCE], ids=["broken", "begun anew between two looks"])
+@pytest.mark.parametrize("end", [SEEKING, SOURCE], ids=["broken", "begun again between two looks"])
 def test_the_pauses_grow_until_a_resync_succeeds(end):
     resyncs, now = Resyncs(), 0
     for pause in (20, 40, 80, 160, 320, 600, 600):

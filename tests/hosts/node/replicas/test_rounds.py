@@ -415,8 +415,8 @@ async def test_an_upgrade_reconnects_once_and_a_restart_of_a_plugin_never(start)
     [
         (CURRENT, False, "ProvideCopy"),
         (UNPROVEN, False, "ProvideCopy"),
-        (BEHIND, False, "ProvideCopy anew"),
-        (UNPROVEN, True, "ProvideCopy anew"),
+        (BEHIND, False, "ProvideCopy again"),
+        (UNPROVEN, True, "ProvideCopy again"),
     ],
 )
 @pytest.mark.parametrize("other", [CURRENT, BEHIND])

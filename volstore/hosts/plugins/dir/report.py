@@ -93,7 +93,7 @@ class Reporter:
 
     def _listed(self) -> tuple[dict[str, Path], dict[str, Path], list[str]]:
         if self._shared is not None:
-            kernel.refresh(str(self._root), None)  # A client of NFS then lists the folder anew if it has changed.
+            kernel.refresh(str(self._root), None)  # A client of NFS then lists the folder again if it has changed.
         disks = {path.name: path for path in self._volumes.all()}
         return disks, self._snapshots.paths(), [path.name for path in self._root.iterdir()]
 

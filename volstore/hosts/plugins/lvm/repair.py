@@ -173,7 +173,7 @@ class _Pool:
     def _about_loss(self, old: str) -> str:
         if self._group.own(COPY):
             effect = (
-                "Each copy in it is now filled anew from the volume's other copy. If that other copy lacks writes, the "
+                "Each copy in it is now refilled from the volume's other copy. If that other copy lacks writes, the "
                 "volume stays stopped, and `volstore operator health` lets you choose."
             )
         else:
@@ -186,13 +186,15 @@ class _Pool:
     def _about_failure(self, reason: str) -> str:
         name = self._group.name
         if declaration.REPLICATED_TAG in self._group.tags:
-            anew = ". `volstore operator health` then says how to make a new pool, and new copies in it"
+            new_pool = ". `volstore operator health` then says how to make a new pool, and new copies in it"
         else:
-            anew = f", and `systemctl restart volstore-lvm@{name}`, which makes a new pool. Then restore its volumes"
+            new_pool = (
+                f", and `systemctl restart volstore-lvm@{name}`, which makes a new pool. Then restore its volumes"
+            )
         removing = f"lvremove --yes -ff {self._path} && vgchange --deltag {declaration.own_tag(shared=False)} {name}"
         return (
             f"the thin pool wasn't repaired, and is unchanged ({reason}). If its metadata is beyond repair, you can "
-            f"give up all data in the pool: run `{removing}`{anew}"
+            f"give up all data in the pool: run `{removing}`{new_pool}"
         )
 
     async def accept_loss(self, names: Sequence[str]) -> str:

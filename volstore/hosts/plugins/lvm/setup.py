@@ -86,7 +86,7 @@ class LvmStorage:
         for node_id, segments in sorted(topologies.items()):
             if why := self._disagreement(segments):
                 raise Failed(
-                    f"Error: node {node_id[:8]} {why}. If the group was made anew, restart {self.service.name} "
+                    f"Error: node {node_id[:8]} {why}. If the group was made again, restart {self.service.name} "
                     "there. If these are meant to be two groups, rename one with `vgrename`"
                 )
         text = f"OPTIONS={' '.join(self._options)}\n{MARK}".encode()

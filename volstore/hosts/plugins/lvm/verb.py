@@ -109,7 +109,7 @@ def repair_pool(group_name: str, accepted: tuple[str, ...]) -> None:
     Run this as root on the pool's host when health asks for it. It serves the pools of --lvm and of --replicated. If it
     is interrupted, the pool stays stopped until you repeat it.
 
-    If blocks may be lost, each replicated copy in the pool is filled anew from its other copy. Any other volume or
+    If blocks may be lost, each replicated copy in the pool is refilled from its other copy. Any other volume or
     snapshot in the pool can't be used until you accept its loss.
     """
 

@@ -28,7 +28,7 @@ class Status(NamedTuple):
 def parse_status(line: str) -> Status:
     match line.split():
         case [_, _, "thin-pool", _, metadata, data, _, mode, *flags]:
-            # A pool also turns read-only when its metadata is full, and starting it anew wouldn't cure that.
+            # A pool also turns read-only when its metadata is full, and starting it again wouldn't cure that.
             is_broken = "needs_check" in flags or (mode == "ro" and not _is_used_up(metadata))
             return Status(line, is_broken, _is_used_up(data), _is_used_up(metadata))
         case _:

@@ -147,8 +147,8 @@ class Pool:
                 raise
             # `vgcreate` refuses the group's name for a new disk while devices of the lost disk are left.
             await mappings.take_down(settings.group, lock, force=False)
-            anew = ("" if settings.file else f"`vgcreate {settings.group} DISK` and ") + f"`{self._setup}`"
-            text = f"{refusal.text.rstrip('.')}. It is used again when it returns. If it is lost, run {anew} there"
+            new_pool = ("" if settings.file else f"`vgcreate {settings.group} DISK` and ") + f"`{self._setup}`"
+            text = f"{refusal.text.rstrip('.')}. It is used again when it returns. If it is lost, run {new_pool} there"
             raise Refusal(refusal.code, text) from None
 
     @property
