@@ -2,5 +2,5 @@
 
 `node` is the node agent, which calls the storage's plugins through `csi`. `run` is `volstore run`, which runs a service
 while its host holds the volume, and `layout` checks that the service's data lies on that volume. This side reaches the
-servers only through `volstore.client`. volstore's own plugins are separate programs, in `volstore.hosts.plugins`.
+servers only through `volstore.client`. volstore's own plugins are separate programs, in `plugins`.
 """

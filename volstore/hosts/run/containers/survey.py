@@ -156,7 +156,7 @@ class Survey:
             await asyncio.sleep(min(LOOK_SECONDS, max(UP_SECONDS / 2, (self._clock() - self._began_at) / 10)))
 
     def note_restart(self) -> None:
-        """Judge the containers again, because the command starts again after a maintenance."""
+        """Judge the containers again, because the command restarts after a maintenance."""
         self._news.verdict, self._news.is_settled = None, False
         if self._news.project is None:  # The owner may have put other images into the script.
             self._parts = {}
