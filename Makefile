@@ -105,10 +105,10 @@ year: $(READY)
 test-slow measure test-hosts test-machines year nightly: export PATH := $(PATH):$(HOME)/.cache/volstore-programs/bin
 
 # For between two edits: lint, types and the quick tests. AREA is `cluster` or a folder of volstore/, as in
-# `make check AREA=hosts/node`. Without it: lint and types of everything, and the tests of core, formats and API.
+# `make check AREA=hosts/node`. Without it: lint and types of everything, and the tests of core, health, formats and API.
 # All tests of the console need a browser, so for AREA=registry/ui it is no failure that none is quick (exit code 5).
 SOURCE = $(if $(filter cluster,$(AREA)),cluster,volstore/$(AREA))
-TESTS = $(if $(AREA),tests/$(AREA),tests/registry/core tests/formats tests/registry/api)
+TESTS = $(if $(AREA),tests/$(AREA),tests/registry/core tests/registry/health tests/formats tests/registry/api)
 check: export PYTHONDONTWRITEBYTECODE =
 check: $(READY)
 	@test -z "$(AREA)" || { test -d "$(SOURCE)" && test -d "$(TESTS)"; } || \
