@@ -18,7 +18,7 @@ from volstore.registry.core.lifecycle.commands import (
     ForgetSnapshot,
     ReportExpansion,
 )
-from volstore.registry.core.lifecycle.disks import names
+from volstore.registry.core.lifecycle.disks import driver_names
 from volstore.registry.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.registry.core.restores.commands import RestoreBackup
 from volstore.registry.core.store.levels import LEVEL
@@ -146,7 +146,7 @@ def test_no_create_reaches_into_a_directory_of_release_0_2():
 
 def test_a_delete_spares_the_snapshot_that_release_0_2_put_into_its_directory(monkeypatch):
     site = Site(level=9, one_space=True)
-    monkeypatch.setattr(names, "ONE_DIRECTORY", (site.state.plugin_row("p").provider,))
+    monkeypatch.setattr(driver_names, "ONE_DIRECTORY", (site.state.plugin_row("p").provider,))
     site.create("web")
     site.snapshot("db", "web")
     site.create("db")

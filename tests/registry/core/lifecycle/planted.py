@@ -17,7 +17,7 @@ from volstore.registry.core.conditions import traits
 from volstore.registry.core.kept import after_restore, bin, making_room, safeguards, taken_names
 from volstore.registry.core.legacy.commands import RestoreBackupV2
 from volstore.registry.core.lifecycle.actions import creating, deleting
-from volstore.registry.core.lifecycle.disks import lives, names, parameters, sizes
+from volstore.registry.core.lifecycle.disks import driver_names, lives, parameters, sizes
 from volstore.registry.core.lifecycle.queue import operations, outcomes, placement
 from volstore.registry.core.lifecycle.queue.kinds import KINDS
 from volstore.registry.core.lifecycle.rows import SNAPSHOT
@@ -26,7 +26,7 @@ from volstore.registry.core.schedules import running
 from volstore.registry.core.volumes import commands as volumes
 
 _SEEDS = 150
-_generated, _deleted_disks = names.generated, after_restore.deleted_disks
+_generated, _deleted_disks = driver_names.generated, after_restore.deleted_disks
 
 
 class Fault(NamedTuple):
@@ -139,7 +139,9 @@ FAULTS = {
     "a new volume prunes inherited snapshots": Fault(
         _LOST_SNAPSHOT, "calm ids_are_names delete" + " create schedule" * 5, _BY_ID_ALONE
     ),
-    "a cancel deletes an older disk": Fault(_LOST_DISK, "create cancel", [(names, "why_maybe_older", _gives(""))]),
+    "a cancel deletes an older disk": Fault(
+        _LOST_DISK, "create cancel", [(driver_names, "why_maybe_older", _gives(""))]
+    ),
     "a deregistered disk is forgotten": Fault(
         "out of everybody's reach", "create deregister", [(volumes, "keep_deregistered", _gives(None))]
     ),
@@ -174,7 +176,9 @@ FAULTS = {
         [(parameters, "choosing_the_place", _gives("")), (parameters, "not_known_as_harmless", _gives(""))],
     ),
     "a snapshot has its user's name": Fault(
-        _LOST_DISK, "calm one_space create take_snapshot delete_snapshot", [(names, "generated", _plain_for_snapshots)]
+        _LOST_DISK,
+        "calm one_space create take_snapshot delete_snapshot",
+        [(driver_names, "generated", _plain_for_snapshots)],
     ),
     "a delete takes the snapshots": Fault(
         _LOST_SNAPSHOT, "calm takes_snapshots create take_snapshot delete", [(bin, "snapshots_refusal", _gives(None))]

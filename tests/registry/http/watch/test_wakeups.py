@@ -13,7 +13,7 @@ from volstore.registry.api.claims import allocations
 from volstore.registry.api.nodes import endpoints as nodes
 from volstore.registry.api.nodes import plugins
 from volstore.registry.api.volumes import endpoints as volumes
-from volstore.registry.api.volumes.names import NAMES
+from volstore.registry.api.volumes.id_list import NAMES
 from volstore.registry.api.volumes.views import VolumeRenderer
 from volstore.registry.core.claims.allocation_commands import DeleteAllocation, PutAllocationsAnywhere
 from volstore.registry.core.commands import Command

@@ -6,7 +6,7 @@ plugin declares that it keeps them, or is listed here.
 """
 
 from volstore.registry.core.lifecycle.disks import lives
-from volstore.registry.core.lifecycle.disks.names import provider_of
+from volstore.registry.core.lifecycle.disks.driver_names import provider_of
 from volstore.registry.core.lifecycle.rows import VolumeSnapshot
 from volstore.registry.core.nodes.declared import declared_by
 from volstore.registry.core.state import State
