@@ -182,7 +182,7 @@ class Front:
             return
         if waiting.moved_at is None:
             question = _question(asked, self._service)
-            if state.restored_at > waiting.index or question.moved_since(state, waiting.index):
+            if state.restored_at > waiting.index or question.changed_since(state, waiting.index):
                 self._stood_still(waiting)
                 waiting.moved_at, waiting.pauses = now, self._server.pauses
         if waiting.differs_at is None and self.truth(asked) != asked.had:

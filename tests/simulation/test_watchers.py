@@ -94,7 +94,7 @@ def _waits_between_the_look_and_the_place(patch: pytest.MonkeyPatch) -> None:
 def _wakes_for_nothing(patch: pytest.MonkeyPatch) -> None:
     async def once(pipeline: Pipeline, _: Any, question: Any, index: int, until: float, call: Any) -> Any:
         registry = call.service.registry
-        if not question.moved_since(registry.state, index):
+        if not question.changed_since(registry.state, index):
             await registry.watch.wait(question.topic(registry.state)[0], until)
         return await pipeline._barrier(call)
 

@@ -78,22 +78,22 @@ def _volume(key: tuple[str, str]) -> tuple[Answer, Moved]:
         volume = state.volume(*key)
         return None if volume is None else shown_volume(state, volume)
 
-    return answer, lambda state, index: state.volume_moved_since(*key, index)
+    return answer, lambda state, index: state.volume_changed_since(*key, index)
 
 
 def _volumes(query: VolumeQuery) -> tuple[Answer, Moved]:
     return (
         lambda state: [shown_volume(state, volume) for volume in expected_list(state, query)],
-        lambda state, index: state.volumes_moved_since(query, index),
+        lambda state, index: state.volumes_changed_since(query, index),
     )
 
 
 def _plugin(id: str) -> tuple[Answer, Moved]:
-    return lambda state: shown_plugin(state, id), lambda state, index: state.plugin_moved_since(id, index)
+    return lambda state: shown_plugin(state, id), lambda state, index: state.plugin_changed_since(id, index)
 
 
 def _node(id: str) -> tuple[Answer, Moved]:
-    return lambda state: state.node(id), lambda state, index: state.node_rows.moved_since(id, index)
+    return lambda state: state.node(id), lambda state, index: state.node_rows.changed_since(id, index)
 
 
 def _nodes(prefix: str) -> tuple[Answer, Moved]:
@@ -101,12 +101,12 @@ def _nodes(prefix: str) -> tuple[Answer, Moved]:
         lambda state: sorted(
             (node for node in state.node_rows if node.id.startswith(prefix)), key=lambda node: node.id.encode()
         ),
-        lambda state, index: state.node_rows.list_moved_since(prefix, index),
+        lambda state, index: state.node_rows.list_changed_since(prefix, index),
     )
 
 
 def _allocation(id: str) -> tuple[Answer, Moved]:
-    return lambda state: state.allocation(id), lambda state, index: state.allocation_rows.moved_since(id, index)
+    return lambda state: state.allocation(id), lambda state, index: state.allocation_rows.changed_since(id, index)
 
 
 def _allocations(prefix: str, namespace: str | None) -> tuple[Answer, Moved]:
@@ -119,7 +119,7 @@ def _allocations(prefix: str, namespace: str | None) -> tuple[Answer, Moved]:
             ),
             key=lambda allocation: allocation.id.encode(),
         ),
-        lambda state, index: state.allocation_rows.list_moved_since(prefix, namespace, index),
+        lambda state, index: state.allocation_rows.list_changed_since(prefix, namespace, index),
     )
 
 
@@ -129,7 +129,7 @@ QUERIES: dict[str, tuple[Answer, Moved]] = {
     **{f"plugin {id}": _plugin(id) for id in PLUGIN_IDS},
     "plugins": (
         lambda state: [shown_plugin(state, plugin.id) for plugin in state.plugins()],
-        lambda state, index: state.plugins_moved_since(index),
+        lambda state, index: state.plugins_changed_since(index),
     ),
     **{f"node {id}": _node(id) for id in NODE_IDS},
     **{f"nodes {prefix}": _nodes(prefix) for prefix in ("", "n1", "x")},
@@ -139,7 +139,10 @@ QUERIES: dict[str, tuple[Answer, Moved]] = {
         for prefix in ("", "a1", "x")
         for namespace in (None, "default", "other")
     },
-    "namespaces": (lambda state: state.namespaces(), lambda state, index: state.namespace_rows.any_moved_since(index)),
+    "namespaces": (
+        lambda state: state.namespaces(),
+        lambda state, index: state.namespace_rows.any_changed_since(index),
+    ),
 }
 """Every kind of query by name: its answer, and the state's method for whether it moved."""
 

@@ -167,7 +167,7 @@ def test_a_refusal_changes_nothing_but_the_index_and_log_time(steps: list[Step])
 @settings(max_examples=100, deadline=None)
 @given(sequences, st.sets(st.integers(0, 40)))
 @example(A_USED_PLUGIN_IS_REGISTERED, set())
-def test_a_query_moved_since_an_index_exactly_when_its_answer_changed_after_it(
+def test_a_query_changed_since_an_index_exactly_when_its_answer_changed_after_it(
     steps: list[Step], restores: set[int]
 ) -> None:
     fsm = new_fsm()

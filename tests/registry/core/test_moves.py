@@ -91,16 +91,16 @@ def test_a_change_moves_the_volumes_and_lists_that_show_it_and_no_others(
 
 def moved(state: State, query: VolumeQuery | tuple[str, str], index: int) -> bool:
     if isinstance(query, VolumeQuery):
-        return state.volumes_moved_since(query, index)
-    return state.volume_moved_since(*query, index)
+        return state.volumes_changed_since(query, index)
+    return state.volume_changed_since(*query, index)
 
 
 def test_a_plugin_of_one_namespace_leaves_lists_of_others_alone() -> None:
     machine = prepared()
     index = machine.state.index
     machine.do(SetNodeStatus("n3", "down"))
-    assert machine.state.volumes_moved_since(DEFAULT, index)
-    assert not machine.state.volumes_moved_since(VolumeQuery("other"), index)
+    assert machine.state.volumes_changed_since(DEFAULT, index)
+    assert not machine.state.volumes_changed_since(VolumeQuery("other"), index)
 
 
 def test_plugins_and_nodes_move_with_their_own_answers() -> None:
@@ -108,14 +108,14 @@ def test_plugins_and_nodes_move_with_their_own_answers() -> None:
     index = machine.state.index
     machine.report("n2", node_plugins={"p": fingerprint(health_description="fine")})
     state = machine.state
-    assert state.plugin_moved_since("p", index)
-    assert state.plugins_moved_since(index)
-    assert state.node_rows.moved_since("n2", index)
-    assert state.node_rows.list_moved_since("", index)
-    assert not state.plugin_moved_since("q", index)
-    assert not state.node_rows.moved_since("n1", index)
-    assert not state.node_rows.list_moved_since("n3", index)
-    assert not state.volumes_moved_since(ALL, index)
+    assert state.plugin_changed_since("p", index)
+    assert state.plugins_changed_since(index)
+    assert state.node_rows.changed_since("n2", index)
+    assert state.node_rows.list_changed_since("", index)
+    assert not state.plugin_changed_since("q", index)
+    assert not state.node_rows.changed_since("n1", index)
+    assert not state.node_rows.list_changed_since("n3", index)
+    assert not state.volumes_changed_since(ALL, index)
 
 
 def test_a_plugin_or_node_that_goes_wakes_those_who_wait_for_it() -> None:
@@ -123,25 +123,25 @@ def test_a_plugin_or_node_that_goes_wakes_those_who_wait_for_it() -> None:
     index = machine.state.index
     machine.do(DeleteNode("n3"))
     for state in (machine.state, machine.restored().state):
-        assert state.plugin_moved_since("q", index)
-        assert state.plugins_moved_since(index)
-        assert state.node_rows.moved_since("n3", index)
-        assert state.node_rows.list_moved_since("n3", index)
-        assert not state.plugin_moved_since("none", index)
-        assert not state.node_rows.moved_since("none", index)
-        assert not state.node_rows.list_moved_since("n1", index)
+        assert state.plugin_changed_since("q", index)
+        assert state.plugins_changed_since(index)
+        assert state.node_rows.changed_since("n3", index)
+        assert state.node_rows.list_changed_since("n3", index)
+        assert not state.plugin_changed_since("none", index)
+        assert not state.node_rows.changed_since("none", index)
+        assert not state.node_rows.list_changed_since("n1", index)
 
 
 def test_an_index_of_the_future_has_not_come() -> None:
     state = prepared().state
     assert not any(
         (
-            state.volumes_moved_since(ALL, 10**9),
-            state.volume_moved_since("default", "v", 10**9),
-            state.volume_moved_since("default", "none", 10**9),
-            state.plugins_moved_since(10**9),
-            state.node_rows.list_moved_since("", 10**9),
-            state.namespace_rows.any_moved_since(10**9),
+            state.volumes_changed_since(ALL, 10**9),
+            state.volume_changed_since("default", "v", 10**9),
+            state.volume_changed_since("default", "none", 10**9),
+            state.plugins_changed_since(10**9),
+            state.node_rows.list_changed_since("", 10**9),
+            state.namespace_rows.any_changed_since(10**9),
         )
     )
 
@@ -157,11 +157,11 @@ def test_below_the_tombstones_that_are_remembered_everything_may_have_moved(monk
         assert len(state.tombstones.table) == 2
         floor = state.tombstones.floor
         assert floor == last - 4
-        assert state.volume_moved_since("default", "none", floor - 1)
-        assert not state.volume_moved_since("default", "none", floor)
-        assert state.volumes_moved_since(VolumeQuery("other"), floor - 1)
-        assert not state.volumes_moved_since(VolumeQuery("other"), floor)
-        assert not state.volume_moved_since("default", "v", floor - 1)  # it is there: its own row knows
+        assert state.volume_changed_since("default", "none", floor - 1)
+        assert not state.volume_changed_since("default", "none", floor)
+        assert state.volumes_changed_since(VolumeQuery("other"), floor - 1)
+        assert not state.volumes_changed_since(VolumeQuery("other"), floor)
+        assert not state.volume_changed_since("default", "v", floor - 1)  # it is there: its own row knows
 
 
 def test_as_many_tombstones_are_remembered_as_promised() -> None:
@@ -171,8 +171,8 @@ def test_as_many_tombstones_are_remembered_as_promised() -> None:
     for number in range(tombstones.KEPT):
         machine.do(DeregisterVolume("default", f"v{number:05d}"))
     assert machine.state.tombstones.floor == 0
-    assert machine.state.volume_moved_since("default", "v00000", start)
-    assert not machine.state.volume_moved_since("default", "none", 1)
+    assert machine.state.volume_changed_since("default", "v00000", start)
+    assert not machine.state.volume_changed_since("default", "none", 1)
     machine.do(DeregisterVolume("default", f"v{tombstones.KEPT:05d}"))
     assert machine.state.tombstones.floor == start + 1
-    assert not machine.state.volume_moved_since("default", "none", start + 1)
+    assert not machine.state.volume_changed_since("default", "none", start + 1)

@@ -46,7 +46,7 @@ class Link:
         question = node_agents.ReadWork(self._computer.name, asked_at, loop.time, world.log_now)
         end = asked_at + POLL_SECONDS
         # Clocks are computed here, and round.
-        while index and not question.moved_since(world.state, index) and loop.time() < end - 0.001:
+        while index and not question.changed_since(world.state, index) and loop.time() < end - 0.001:
             await world.changed(loop, end - loop.time())
         if world.state.attachments.host(self._computer.name) is None:
             raise RegistryUnavailable("this node isn't known")

@@ -214,7 +214,7 @@ async def test_a_plugin_shows_the_allocations_that_run_its_instances_and_its_rea
     assert [row["ID"] for row in plugin["Allocations"]] == ["a1"]
     await api.allocate("a1", ClientStatus="failed")
     assert (await api.get(path))[2]["Allocations"][0]["ClientStatus"] == "failed"
-    assert not api.registry.state.volumes_moved_since(VolumeQuery(), volumes)
+    assert not api.registry.state.volumes_changed_since(VolumeQuery(), volumes)
     await api.do("DELETE", "/v1/allocation/a1")
     assert (await api.get(path))[2]["Allocations"] is None
 

@@ -95,8 +95,8 @@ async def test_a_change_of_attachments_ends_a_blocking_read(
     for answer in (task, asyncio.create_task(read(fleet, path))):
         assert (await asyncio.wait_for(answer, 20))["Attachments"][0]["State"] == "attached"
     for one in (state, State.restored(list(state.capture().chunks()))):
-        assert one.attachments.moved_since("default", "of-default", before)
-        assert not one.attachments.moved_since("default", "of-default", state.index)
+        assert one.attachments.changed_since("default", "of-default", before)
+        assert not one.attachments.changed_since("default", "of-default", state.index)
 
 
 async def test_after_a_restore_another_hosts_report_ends_the_wait(fleet: Api, monkeypatch: pytest.MonkeyPatch) -> None:

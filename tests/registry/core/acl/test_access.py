@@ -254,14 +254,14 @@ def test_a_row_that_changed_has_moved_and_the_rest_has_not(
     machine: Machine, kind: str, id: str, change: Callable[[Machine], object]
 ) -> None:
     index = machine.state.index
-    assert not machine.state.access.policies.any_moved_since(index)
-    assert not machine.state.access.tokens.any_moved_since(index)
+    assert not machine.state.access.policies.any_changed_since(index)
+    assert not machine.state.access.tokens.any_changed_since(index)
     change(machine)
     for state in (machine.state, machine.restored().state):
-        assert state.access.policies.any_moved_since(index) == (kind == POLICY)
-        assert state.access.tokens.any_moved_since(index) == (kind == TOKEN)
-        assert state.access.source_moved_since((kind, id), index)
-        assert not state.access.source_moved_since((kind, "write"), index)
+        assert state.access.policies.any_changed_since(index) == (kind == POLICY)
+        assert state.access.tokens.any_changed_since(index) == (kind == TOKEN)
+        assert state.access.source_changed_since((kind, id), index)
+        assert not state.access.source_changed_since((kind, "write"), index)
 
 
 # Namespaces.
@@ -285,9 +285,9 @@ def test_a_namespace_goes_only_when_nothing_is_in_it(machine: Machine) -> None:
     machine.done(DeleteNamespace("web"))
     for state in (machine.state, machine.restored().state):
         assert state.namespace("web") is None
-        assert state.namespace_rows.any_moved_since(before)
-        assert state.namespace_rows.moved_since("web", before)
-        assert not state.namespace_rows.moved_since("default", before)
+        assert state.namespace_rows.any_changed_since(before)
+        assert state.namespace_rows.changed_since("web", before)
+        assert not state.namespace_rows.changed_since("default", before)
     assert machine.do(put_volumes("web", (volume("v"),))).status == 400
 
 

@@ -91,10 +91,10 @@ def test_an_allocation_that_changes_its_namespace_leaves_the_list_of_the_old_one
     index = machine.state.index
     put(machine, allocation(namespace="other"))
     for state in (machine.state, machine.restored().state):
-        assert state.allocation_rows.list_moved_since("", "default", index)
-        assert state.allocation_rows.list_moved_since("a", "other", index)
-        assert not state.allocation_rows.list_moved_since("b", None, index)
-        assert not state.allocation_rows.list_moved_since("", "third", index)
+        assert state.allocation_rows.list_changed_since("", "default", index)
+        assert state.allocation_rows.list_changed_since("a", "other", index)
+        assert not state.allocation_rows.list_changed_since("b", None, index)
+        assert not state.allocation_rows.list_changed_since("", "third", index)
 
 
 def test_below_the_tombstones_that_are_remembered_any_allocation_may_have_gone(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -104,9 +104,9 @@ def test_below_the_tombstones_that_are_remembered_any_allocation_may_have_gone(m
     for id in ("a1", "a2"):
         machine.done(DeleteAllocation(id))
     floor = machine.state.tombstones.floor
-    assert machine.state.allocation_rows.moved_since("a1", floor - 1)
-    assert not machine.state.allocation_rows.moved_since("a1", floor)
-    assert machine.state.allocation_rows.list_moved_since("x", None, floor - 1)
+    assert machine.state.allocation_rows.changed_since("a1", floor - 1)
+    assert not machine.state.allocation_rows.changed_since("a1", floor)
+    assert machine.state.allocation_rows.list_changed_since("x", None, floor - 1)
 
 
 def test_one_that_contradicts_its_claim_refuses_no_others_of_its_report() -> None:

@@ -184,13 +184,13 @@ def test_a_claim_wakes_the_volume_and_the_lists_that_show_it() -> None:
     index = machine.state.index
     take(machine, "web1")
     state = machine.restored().state
-    assert state.volume_moved_since("default", "v", index)
-    assert state.volumes_moved_since(VolumeQuery("default", node_id="n1"), index)
-    assert not state.volumes_moved_since(VolumeQuery("default", node_id="n2"), index)
+    assert state.volume_changed_since("default", "v", index)
+    assert state.volumes_changed_since(VolumeQuery("default", node_id="n1"), index)
+    assert not state.volumes_changed_since(VolumeQuery("default", node_id="n2"), index)
     index = machine.state.index
     release(machine, "web1")
     state = machine.restored().state
-    assert state.volumes_moved_since(VolumeQuery("default", node_id="n1"), index)
+    assert state.volumes_changed_since(VolumeQuery("default", node_id="n1"), index)
     assert not list(state.volumes(VolumeQuery("default", node_id="n1")))
 
 
@@ -202,11 +202,11 @@ def test_an_allocation_wakes_the_volumes_that_show_it_but_not_their_rows(mode: i
     for change in (PutAllocationsAnywhere((allocation("web1", client_status="lost"),)), DeleteAllocation("web1")):
         index = machine.state.index
         machine.done(change)
-        assert machine.state.volume_moved_since("default", "v", index)
+        assert machine.state.volume_changed_since("default", "v", index)
         assert machine.volume("v").modify_index == modified
     index = machine.state.index
     set_status(machine, "running", "web2")
-    assert not machine.state.volume_moved_since("default", "v", index)
+    assert not machine.state.volume_changed_since("default", "v", index)
 
 
 # Level 2.

@@ -76,7 +76,7 @@ def test_health_still_reports_sick_nodes_and_a_class_without_nodes(machine):
 def test_a_deregister_removes_no_volume_and_leaves_nothing_behind(machine):
     index = machine.state.index
     machine.done(DeregisterPlugin("p"))
-    assert machine.state.plugin_moved_since("p", index)
+    assert machine.state.plugin_changed_since("p", index)
     assert machine.register(volume("w")).text == "no CSI plugin named: p could be found"
     assert troubled(machine) == ["p"]
     assert machine.do(DeregisterPlugin("p")).status == 404

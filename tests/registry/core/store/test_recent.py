@@ -15,8 +15,8 @@ from volstore.registry.core.volumes.rows import Volume
 def answers(state: State, index: int) -> list[bool]:
     parts = [(namespace, prefix) for namespace in (None, "m", "n") for prefix in ("", "a", "b")]
     return [
-        *(state.volumes_moved_since(VolumeQuery(*part, plugin), index) for part in parts for plugin in ("", "p")),
-        *(state.allocation_rows.list_moved_since(prefix, namespace, index) for namespace, prefix in parts),
+        *(state.volumes_changed_since(VolumeQuery(*part, plugin), index) for part in parts for plugin in ("", "p")),
+        *(state.allocation_rows.list_changed_since(prefix, namespace, index) for namespace, prefix in parts),
     ]
 
 

@@ -45,7 +45,7 @@ def seen_after_the_batch(caller: Caller | None) -> list[object]:
         earlier,
         state.volume_sizes.of("b"),
         state._volumes._recent.since(state.index - 1),
-        [(list(state.volumes(query)), state.volumes_moved_since(query, state.index - 1)) for query in queries],
+        [(list(state.volumes(query)), state.volumes_changed_since(query, state.index - 1)) for query in queries],
         [state.sharing_disk(row, 99) for row in state.newest_volumes()],
     ]
 

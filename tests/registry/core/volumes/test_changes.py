@@ -43,7 +43,7 @@ def test_the_same_definition_moves_no_index_and_leaves_no_trace(given, kind):
     machine.done(command)
     assert machine.volume("v") is row
     assert (machine.fsm.take_events(), state.recorder.table.changes(KEY)) == ([], history)
-    assert not state.volume_moved_since(*KEY, index)
+    assert not state.volume_changed_since(*KEY, index)
 
 
 def test_below_level_15_the_same_definition_moves_the_index():

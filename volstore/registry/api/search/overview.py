@@ -384,8 +384,8 @@ class ListDetails(Struct, frozen=True):
     def topic(self, state: State) -> tuple[http.Topic, str]:
         return VolumeQuery(self.namespace), ""
 
-    def moved_since(self, state: State, index: int) -> bool:
-        return state.volumes_moved_since(VolumeQuery(self.namespace), index)
+    def changed_since(self, state: State, index: int) -> bool:
+        return state.volumes_changed_since(VolumeQuery(self.namespace), index)
 
     async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         after = (self.namespace, self.after) if self.after else None

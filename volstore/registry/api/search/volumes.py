@@ -302,8 +302,8 @@ class FindVolumes:
     def topic(self, state: State) -> tuple[http.Topic, str]:
         return self._wanted.query, ""
 
-    def moved_since(self, state: State, index: int) -> bool:
-        return state.volumes_moved_since(self._wanted.query, index)
+    def changed_since(self, state: State, index: int) -> bool:
+        return state.volumes_changed_since(self._wanted.query, index)
 
     async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         wanted, acl = self._wanted, self._caller.rights(state).acl
