@@ -23,7 +23,7 @@ from volstore.registry.api.kept.snapshot_survival import independent_copy_parame
 from volstore.registry.api.lifecycle import learning
 from volstore.registry.api.lifecycle import volumes as lifecycle_volumes
 from volstore.registry.api.lifecycle.asking import header_secrets
-from volstore.registry.api.lifecycle.operations import DETACH, Waiting
+from volstore.registry.api.lifecycle.operations import DETACH, OperationWaiter
 from volstore.registry.api.volume_backups.yielding import make_way
 from volstore.registry.api.volumes.endpoints import MISSING_ID
 from volstore.registry.api.volumes.other_disks import used_bytes
@@ -169,7 +169,7 @@ async def _completed(call: http.Call, command: kept_commands.DeletingKept) -> ke
 
 
 async def _destroy(call: http.Call, kind: type[kept_commands.DeletingKept]) -> http.Reply:
-    waiting, query = Waiting(call), call.query
+    waiting, query = OperationWaiter(call), call.query
     command = kind(
         query.namespace,
         call.path_id(MISSING_ID),
@@ -243,7 +243,7 @@ async def _before_swap(call: http.Call, command: kept_commands.RevertToKept) -> 
 
 
 async def _revert(call: http.Call) -> http.Reply:
-    waiting, asked = Waiting(call), http.read_json(call.body, _REVERT)
+    waiting, asked = OperationWaiter(call), http.read_json(call.body, _REVERT)
     if not (asked.snapshot or asked.disk):
         raise ApiError(400, "validation: missing Snapshot: the name or ID of the snapshot to go back to")
     if asked.snapshot and asked.disk:
