@@ -24,7 +24,7 @@ from volstore.registry.http import toolkit as http
 BLOCK = 500
 """A new block has so many volumes. A block that grows to twice as many is split."""
 MOST_CHANGES = 20_000
-"""If so many volumes change between two searches, the catalog is built anew."""
+"""If so many volumes change between two searches, the catalog is rebuilt."""
 IDLE_SECONDS = 600.0
 SLICE_SECONDS = 0.002
 

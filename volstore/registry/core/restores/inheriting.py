@@ -198,7 +198,7 @@ def _named(claims: Mapping[str, Claim]) -> Mapping[str, Claim]:
 
 def _holders(state: State, backup: Backup, volumes: list[Volume], new_hosts: list[str]) -> None:
     """Add the allocations, and the attachments of the inherited volumes. An attach or a detach that was under way
-    begins anew."""
+    begins again."""
     theirs, disks = backup.state, set(map(disk_key, volumes))
     for allocation in theirs.allocations():
         if state.allocation(allocation.id) is None:

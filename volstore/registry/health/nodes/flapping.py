@@ -39,7 +39,8 @@ class Flapping:
                     self._forget(event.old)
 
     def _forget(self, node: Node) -> None:
-        """The count begins anew with the node agent, which a setup and an upgrade restart together with the plugins."""
+        """The count begins again with the node agent, which a setup and an upgrade restart together with the
+        plugins."""
         for plugin_id in (*node.node_plugins, *node.controller_plugins):
             self._lately.pop((node.id, plugin_id), None)
 

@@ -71,7 +71,7 @@ def _cure_of_bad_area(state: State, row: ReplicatedDisk, volume: Volume, own: Co
         if not is_alone and (own.id != (row.pair.owner or row.pair.copies[0].id) or access.weakness(state, row, own)):
             return "Cure the other copy first"
     elif not (is_alone and (state.replicas.check(row, own).disk_failed or access.absence(state, other))):
-        when = "Once the other copy is current" if is_alone else "To write this copy anew"
+        when = "Once the other copy is current" if is_alone else "To rewrite this copy"
         return f"{when}, {_renewing(state, row, volume, own)}. If that disk has further errors, replace it"
     lead = "If the other copy is lost for good," if access.absence(state, other) else _saving(state, other, area)
     words = "blkdiscard", "--force", f"--offset={area.offset}", f"--length={area.length}", "--", area.device
@@ -98,7 +98,7 @@ def _saving(state: State, other: Copy, area: BadArea) -> str:
 
 def about_failed_resyncs(state: State, row: ReplicatedDisk, target: Copy, renew: str) -> str:
     """Say why the copy doesn't catch up, and what helps. Return "" if no resync to it has failed. `renew` is the
-    command that makes the copy anew."""
+    command that makes the copy again."""
     _, source = row.pair.sides(target.node_id)
     sent, received = state.replicas.check(row, source), state.replicas.check(row, target)
     here, there = host_name(state, target.node_id), host_name(state, source.node_id)

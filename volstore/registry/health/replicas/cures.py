@@ -104,7 +104,7 @@ def loss_by_using(state: State, row: ReplicatedDisk, own: Condition, other: Cond
             lost += f" It fell behind at {datetime.fromtimestamp(lag.since // 10**9, UTC):%Y-%m-%d %H:%M:%S} UTC."
     else:
         lost = f"The copy on {kept} may lack writes that only {erased} has. Those are lost, and can't be counted."
-    return f"The copy on {erased} is discarded, and made anew from the one on {kept}. {lost}"
+    return f"The copy on {erased} is discarded, and made again from the one on {kept}. {lost}"
 
 
 def fence_frees(state: State, key: Key, node_id: str) -> bool:

@@ -39,7 +39,7 @@ def _has_had(state: State, key: Key, date: int) -> bool:
 def is_own(state: State, backup: Lineage) -> bool:
     """Whether a backup that has this cluster's ID, and an index of its past, really is from this cluster.
 
-    A cluster that was set up anew may have both, but it has another origin. If either origin is unknown, the cluster
+    A cluster that was set up again may have both, but it has another origin. If either origin is unknown, the cluster
     must remember one of the backup's volumes.
     """
     if backup.origin and state.timers.origin:

@@ -114,7 +114,7 @@ def storages(board: StorageBoard, state: State, now: float) -> list[Storage]:
 
 def is_to_list(board: StorageBoard, state: State, plugin_id: str, node_id: str, now: float) -> bool:
     """Whether this node shall list the contents of its storage. The node that lists a shared storage keeps that job,
-    because another node would have to measure everything anew. If two nodes list it, the lower ID goes on."""
+    because another node would have to measure everything again. If two nodes list it, the lower ID goes on."""
     own = board.get((plugin_id, node_id), now)
     if own is None or not own.usage.shared_id:
         return True

@@ -61,7 +61,7 @@ def _of(state: State, operations: Iterable[VolumeOperation], disks: Iterable[Dis
             text = f"operation {operation.id} ({what}) {why}"
             if operation.kind == SAVE:  # The text heads a notification, and nobody has seen this operation's ID before.
                 text = f"the {what} {why.replace(f'{what}: ', '', 1)} (operation {operation.id})"
-            # A backup gives up after some minutes. Its problem must not seem to end and to begin anew at that moment.
+            # A backup gives up after some minutes. Its problem must not seem to end and to begin again at that moment.
             stage_of = BACKUP_FAILS if operation.kind == SAVE else ""
             yield Problem(OPERATION_FAILS, text, operation.executor, *about, stage_of=stage_of)
     for disk in disks:
