@@ -10,7 +10,9 @@ from tests.registry.api.lifecycle.agent import Agent
 from tests.registry.http.conftest import SETTINGS, serve
 from tests.registry.http.guarded import client
 from volstore.registry.core.classes.commands import DeleteClass
+from volstore.registry.core.conditions import traits
 from volstore.registry.core.kept.commands import RestoreVolume
+from volstore.registry.http.server import conditions
 
 VOLUME = "volume/csi/db"
 CLASS = {"PluginID": "p", "DefaultSize": 2**20, "KeepDeleted": "24h"}
@@ -231,6 +233,28 @@ async def test_a_malformed_condition_is_refused(cluster, text):
     status, answer = await cluster.ask("DELETE", f"{VOLUME}/delete?if={quote(text)}")
     assert status == 400 or (status, "CreateIndex" in text) == (409, True), answer
     await cluster.do("GET", VOLUME)
+
+
+@pytest.mark.parametrize(
+    ("text", "why"),
+    [
+        ('{"CreateIndex":"INDEX"}', "CreateIndex must be a number without quotes"),
+        ('{"CreateIndex":true}', "CreateIndex must be a number"),
+        ('{"ExternalID":5}', "ExternalID must be a text"),
+        ('{"Paused":0}', "Paused must be true or false"),
+        ('{"CreateIndex":1,"CreateIndex":INDEX}', "a name is there twice"),
+        ('{"CreateIndex":1,"\\u0043reateIndex":INDEX}', "a name is there twice"),
+    ],
+)
+async def test_a_condition_that_could_be_misread_is_refused(cluster, text, why):
+    text = text.replace("INDEX", str((await cluster.create())["CreateIndex"]))
+    status, answer = await cluster.ask("DELETE", f"{VOLUME}/delete?if={quote(text)}")
+    assert (status, why in answer) == (400, True), answer
+    await cluster.do("GET", VOLUME)
+
+
+def test_the_type_of_every_trait_is_known():
+    assert {*conditions._TYPES, *conditions._DURATIONS} == set(traits._DIFFERENCES)
 
 
 async def test_a_condition_is_never_dropped(cluster):
