@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import time
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 
@@ -48,6 +49,20 @@ async def test_a_write_whose_answer_is_lost_is_repeated_but_not_done_again(api: 
         with pytest.raises(HttpError, match=r"\(404\)"):
             await client.deregister("v")
     assert transport.lost == 3
+
+
+@pytest.mark.parametrize("clock", ["monotonic", "wall"])
+async def test_a_client_that_was_paused_does_not_repeat_a_write_whose_key_may_be_forgotten(api, clock, monkeypatch):
+    class Sleeps(LosesAnswers):
+        def now(self):
+            return super().now() + (301 * self.lost if clock == "monotonic" else 0)
+
+    transport, wall = Sleeps(), time.time
+    monkeypatch.setattr(time, "time", lambda: wall() + (301 * transport.lost if clock == "wall" else 0))
+    async with Client(Connection(api.url), transport=transport, patience=3600) as client:
+        with pytest.raises(Unreachable) as failure:
+            await client.register(volume("v"))
+    assert (failure.value.sent, transport.lost) == (True, 1)
 
 
 class WithoutNames(OverAiohttp):

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import TYPE_CHECKING
 
-from cluster.api import LogError, NoLeader
+from cluster.api import Applied, LogError, NoLeader
 from cluster.log import ReplicatedLog
 from tests.registry.core.machine import grant_token
 from tests.simulation.duties import NODE_GC_THRESHOLD
@@ -52,6 +52,30 @@ async def jump(world: World, fault: Fault) -> None:
             server.wall_ahead = 0
 
 
+async def outlast_keys(world: World, fault: Fault) -> None:
+    """A server's machine stands still with a write in its socket, until the key of that write is forgotten. The client
+    has repeated the write elsewhere. The server reads the request at once, or only after it has caught up."""
+    paused = world.find(fault.who)
+    assert paused is not None
+    write = ("outlasting", ("write", "once"), f"outlasting {fault.at}")
+    held = world.flavour.command(*write, world.scheduler.now, paused.machine)
+
+    async def apply(server: Server, command: Callable[[], bytes]) -> None:
+        async def work(log: ReplicatedLog) -> object:
+            return await log.propose(command(), asyncio.get_running_loop().time() + _DEADLINE)
+
+        while not isinstance(await server.ask(work), Applied):  # noqa: ASYNC110
+            await asyncio.sleep(0.1)
+
+    paused.pause(freeze=True)
+    other = next(server for server in world.servers.values() if server is not paused)
+    await apply(other, lambda: world.flavour.command(*write, world.scheduler.now + 1e-6, other.machine))
+    await asyncio.sleep(outcomes.KEPT_FOR / 1e9 + fault.duration)
+    paused.resume()
+    await asyncio.sleep(3 * fault.amount)
+    await apply(paused, lambda: held)
+
+
 @dataclass(slots=True)
 class _Made:
     """A token: when its request began, when it was acknowledged, and the index at which it was made."""
@@ -70,7 +94,7 @@ class Clocks:
         self._seen: set[bytes] = set()
         self._unmeasured: set[bytes] = set()
         """Hashes of tokens that were made before measured time began: their TTLs follow requests' stamps."""
-        self._keys: dict[tuple[str, str], tuple[int, float]] = {}
+        self._keys: dict[tuple[str, str], int] = {}
         self._down: dict[str, float] = {}
         self._tokens: list[_Made] = []
         self._looked: dict[Server, tuple[object, ...]] = {}
@@ -97,7 +121,7 @@ class Clocks:
             outcome, now, after = decode_outcome(result), self._world.scheduler.now, server.machine.fsm.state
             if measured and not 0 <= after.log_time - log_time <= logtime.MAX_STEP:
                 self._world.violated("log time", f"it went from {log_time} to {after.log_time}")
-            self._judge_key(stamped, outcome, now)
+            self._judge_key(stamped, outcome)
             if isinstance(stamped.command, SweepNode) and outcome.status == 200:
                 self._judge_sweep(stamped.command, running is not None, now)
             for id in self._ids(stamped.command):
@@ -115,16 +139,12 @@ class Clocks:
             return (command.node.id,)
         return (command.id,) if isinstance(command, SetNodeStatus | DeleteNode | SweepNode) else ()
 
-    def _judge_key(self, stamped: Stamped, outcome: Outcome, now: float) -> None:
+    def _judge_key(self, stamped: Stamped, outcome: Outcome) -> None:
         key = stamped.idempotency
-        if key is None:
+        if key is None or outcome.status == 503:  # A late copy has no effect.
             return
-        first = self._keys.setdefault((key.caller, key.key), (outcome.index, now))
-        kept = outcomes.KEPT_FOR / 1e9 * self._slowest
-        if outcome.index != first[0]:
-            if now - first[1] < kept:
-                self._world.violated("keys are kept", f"{key.key} of index {first[0]} is applied again {outcome.index}")
-            self._keys[key.caller, key.key] = (outcome.index, now)
+        if outcome.index != (first := self._keys.setdefault((key.caller, key.key), outcome.index)):
+            self._world.violated("keys are kept", f"{key.key} of index {first} is applied again {outcome.index}")
 
     def _judge_sweep(self, command: SweepNode, running: bool, now: float) -> None:
         self.swept += 1

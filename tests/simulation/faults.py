@@ -304,6 +304,7 @@ STAGED: dict[str, Act] = {
     "stutter": staged.stutter,
     "go-back": staged.go_back,
     "all-go-back": staged.all_go_back,
+    "outlast-keys": clocks.outlast_keys,
 }
 """Not drawn by chance: all but "stutter" need a cluster to which nothing else happens."""
 

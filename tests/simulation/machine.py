@@ -32,7 +32,7 @@ from volstore.registry.core.codec import Stamped, encode
 from volstore.registry.core.nodes.commands import DeleteNode, ReportNode, SetNodeStatus, UpdateDrain
 from volstore.registry.core.nodes.rows import Drain, reported
 from volstore.registry.core.store.levels import LEVEL
-from volstore.registry.core.store.outcomes import Idempotency, decode_outcome
+from volstore.registry.core.store.outcomes import Idempotency, arrived_after, decode_outcome
 from volstore.registry.core.usage.commands import ReportConditions
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.registry.core.volumes.rows import Volume
@@ -66,7 +66,15 @@ class Flavour(Protocol):
         """A command that must be applied before all others, another one at every `time`."""
         ...
 
-    def command(self, key: str, input: tuple[object, ...], tag: str, time: float) -> bytes: ...
+    def command(
+        self, key: str, input: tuple[object, ...], tag: str, time: float, at: StateMachine | None = None
+    ) -> bytes:
+        """`at` is the machine of the server to which the request is sent now."""
+        ...
+
+    def is_late(self, result: bytes) -> bool:
+        """Whether the command had no effect, because its server may have held it for too long."""
+        ...
 
     def background(self, number: int, time: float, seen: StateMachine | None = None) -> bytes:
         """A command beside the registers, for the load that it is. Its sender has read the machine `seen`."""
@@ -157,9 +165,14 @@ class RegisterFlavour:
     def first(self, time: float) -> bytes | None:
         return None
 
-    def command(self, key: str, input: tuple[object, ...], tag: str, time: float) -> bytes:
+    def command(
+        self, key: str, input: tuple[object, ...], tag: str, time: float, at: StateMachine | None = None
+    ) -> bytes:
         packed: bytes = msgpack.packb([tag, key, list(input)])
         return packed
+
+    def is_late(self, result: bytes) -> bool:
+        return False
 
     def background(self, number: int, time: float, seen: StateMachine | None = None) -> bytes:
         return self.command(f"background-{number % 50}", ("write", "x" * (number % 400)), f"b{number}", time)
@@ -236,7 +249,9 @@ class RegistryFlavour:
     def first(self, time: float) -> bytes | None:
         return encode(Stamped(EPOCH + int(time * 1e9), put_node(node("steady"))))
 
-    def command(self, key: str, input: tuple[object, ...], tag: str, time: float) -> bytes:
+    def command(
+        self, key: str, input: tuple[object, ...], tag: str, time: float, at: StateMachine | None = None
+    ) -> bytes:
         command: commands.Command
         if input[0] == "write":
             command = put_volumes("default", (volume(key, name=str(input[1])),))
@@ -244,7 +259,11 @@ class RegistryFlavour:
             command = DeregisterVolume("default", key)
         else:
             raise ValueError(f"the registry has no {input[0]!r}")
-        return encode(Stamped(EPOCH + int(time * 1e9), command, Idempotency("client", tag, tag.encode())))
+        idempotency = arrived_after(Idempotency("client", tag, tag.encode()), at and at.fsm.state.log_time)
+        return encode(Stamped(EPOCH + int(time * 1e9), command, idempotency))
+
+    def is_late(self, result: bytes) -> bool:
+        return decode_outcome(result).status == 503
 
     def background(self, number: int, time: float, seen: StateMachine | None = None) -> bytes:
         """Nodes, allocations and holders that come and go, and claim volumes that few may have at a time."""

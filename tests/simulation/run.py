@@ -98,6 +98,7 @@ def _small_sizes(settings: Settings) -> Iterator[None]:
         (progress, "MOST_ROUNDS", settings.rounds_kept),
         # Longer than any client repeats a write.
         (idempotency, "KEPT_FOR", 20 * 10**9),
+        (idempotency, "HELD_FOR", 10 * 10**9),
         (timekeeping, "TICK_EVERY", 10**9),
         (timekeeping, "LOOK_EVERY", 0.2),
         *((module, "MAX_STEP", 2 * 10**9) for module in (logtime, cluster_commands, state)),

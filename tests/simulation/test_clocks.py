@@ -28,6 +28,24 @@ def test_no_jump_of_a_clock_is_noticed(who: str, amount: float) -> None:
     assert run(plan(1, faults=faults)).violation is None
 
 
+def long_pause(who: str, reads_after: float) -> Plan:
+    return replace(plan(1, faults=(Fault(3.0, "outlast-keys", who, "leader", 6.0, reads_after),)), seconds=36.0)
+
+
+@pytest.mark.parametrize(("who", "reads_after"), [("follower", 0), ("leader", 1)])
+def test_a_pause_that_outlasts_the_keys_repeats_no_write(who: str, reads_after: float) -> None:
+    assert run(long_pause(who, reads_after)).violation is None
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(("who", "reads_after"), [("follower", 0), ("leader", 1)])
+def test_a_late_copy_that_is_executed_is_found(who: str, reads_after: float, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("volstore.registry.core.fsm.is_late", lambda *_: False)
+    violation = run(long_pause(who, reads_after)).violation
+    assert violation is not None
+    assert violation[0] == "keys are kept"
+
+
 def as_it_once_was(state: State, time: int) -> None:
     """Log time is the greatest stamp."""
     state.index += 1

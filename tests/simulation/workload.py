@@ -163,10 +163,10 @@ class Workload:
         exposed = False
         while True:
             attempt += 1
-            command = flavour.command(key, input, f"t{number}", _seconds(server) + 1e-6 * attempt)
+            command = flavour.command(key, input, f"t{number}", _seconds(server) + 1e-6 * attempt, server.machine)
             hangs_up = 0.02 * random.random() if random.random() < 0.05 else None
             outcome = await self._propose(server, command, patience, hangs_up)
-            if isinstance(outcome, Applied):
+            if isinstance(outcome, Applied) and not flavour.is_late(outcome.result):
                 self.answered += 1
                 self.watchers.floor = max(self.watchers.floor, flavour.index(outcome.result))
                 output = flavour.output(input, outcome.result)

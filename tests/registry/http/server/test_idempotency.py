@@ -31,6 +31,15 @@ async def test_a_refusal_is_repeated_too(api: Api) -> None:
     assert (again[0], again[2].split(";")[0]) == (400, "no CSI plugin named: plugin-id1 could be found")
 
 
+async def test_a_repeated_refusal_has_its_reason_after_a_restart(api: Api) -> None:
+    await api.report_node()
+    await api.register("v")
+    for _ in range(2):
+        status, headers, _ = await api.do("DELETE", f"{PATH}?cas=1", headers=KEY)
+        assert (status, headers.get("X-Volstore-Reason")) == (409, "changed")
+        api.registry.restore()
+
+
 @pytest.mark.parametrize(
     ("method", "path", "name"),
     [("POST", PATH, "v"), ("PUT", f"{PATH}?namespace=default", "v"), ("PUT", PATH, "other"), ("PUT", PATH + "2", "v")],
