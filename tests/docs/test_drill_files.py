@@ -95,7 +95,7 @@ def test_the_fields_of_the_result():
 
 def test_the_fields_of_the_result_of_a_game_day():
     made = report.summary(
-        GameDay("", None, 0, 0.0, 0.0, [Part("", "")], restored=Restored("", "2027-01-01T00:00Z", 1, 1))
+        GameDay("", None, 0, 0.0, 0.0, [Part("", "")], restored=Restored("", "2027-01-01T00:00Z", 1, 1, 1.0))
     )
     said = {
         name: set(names(re.sub(r"\(.*?\)", "", rest)))

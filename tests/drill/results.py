@@ -22,6 +22,7 @@ def failed(result: Result, *, lines: int = 4) -> Result:
 
 def unproven(result: Result) -> Result:
     proofs = [Proof("pause of s2", 3.0, Verdict.UNPROVEN, "the pause of s2 was too short to be seen", ["true"])]
+    proofs.append(Proof("kill of s1", 9.0, Verdict.PROVEN, "s1 came back as a new process", ["true"]))
     return replace(result, checks=[*result.checks, took_effect(proofs)], proofs=proofs)
 
 

@@ -10,7 +10,10 @@ from pathlib import Path
 from tests.drill.test_guide import section
 from tests.invitations import with_tokens
 from tests.real_hosts.helpers import typed
+from tests.real_hosts.lab import until
 from volstore.drill.game_day.run import DRILLS
+from volstore.drill.targets.existing import read_cluster_file
+from volstore.drill.targets.target import Fault, FaultKind
 from volstore.drill.timeouts import INSTALLED
 
 _TIMED = ("Outage of ", "No failed request")
@@ -18,14 +21,14 @@ _TIMED = ("Outage of ", "No failed request")
 
 
 def _stand_in_for_ssh(folder, hosts):
-    """The lab's hosts have neither sshd nor sudo."""
-    run = 'unset VOLSTORE_ADDR; shift; exec "$@"'
+    """The lab's hosts have neither sshd nor sudo. As with ssh, a shell reads the words of the command."""
+    run = 'unset VOLSTORE_ADDR; shift; eval "exec $*"'
     cases = "".join(f'{host.address}) shift; exec {shlex.join(host.command(run))} - "$@";;\n' for host in hosts)
     (folder / "ssh").write_text(f"#!/bin/sh\ncase $1 in\n{cases}esac\nexit 255\n")
     (folder / "ssh").chmod(0o755)
 
 
-def test_a_cluster_from_setup_passes_the_drills_of_its_printed_file(lab):
+def _three_servers(lab):
     hosts = [lab.host(name, wait=False) for name in ("s1", "s2", "s3")]
     for host in hosts:
         host.wait_for_boot()
@@ -33,6 +36,38 @@ def test_a_cluster_from_setup_passes_the_drills_of_its_printed_file(lab):
     for host in hosts[1:]:
         typed(host, join)
     _stand_in_for_ssh(lab.directory, hosts)
+    return hosts
+
+
+def test_the_faults_of_a_printed_file_heal_without_the_drills_machine(lab):
+    hosts = _three_servers(lab)
+    text = typed(hosts[0], "volstore drill --print-cluster")
+    (lab.directory / "cluster.toml").write_text(text.replace("s2min", "s10s"))
+    file = read_cluster_file(lab.directory / "cluster.toml", {})
+    token = json.loads(typed(hosts[0], f"VOLSTORE_TOKEN={file.access.token} volstore acl token self --json"))
+    assert (token["Name"], token["ExpirationTime"][:19] in text) == ("drill", True)
+
+    def run(commands):
+        lab.in_hub(f"PATH=$PWD:$PATH; {' && '.join(map(shlex.join, commands))}")
+
+    is_broken = {
+        "pause": lambda: typed(hosts[1], "ps -o state= $(systemctl show -P MainPID volstore)").strip() == "T",
+        "partition": lambda: "blackhole" in typed(hosts[1], "ip rule"),
+    }
+    for kind, broken in is_broken.items():
+        fault = Fault(FaultKind(kind), ("s2",))
+        run([*file.do(fault, "s2"), *file.heal(fault, "s2")])
+        assert "volstore-drill" not in typed(hosts[1], "systemctl list-timers --all")
+        run(file.do(fault, "s2"))
+        assert broken()
+        until(lambda broken=broken: not broken(), f"the {kind} is healed")
+    for _ in range(6):
+        run(file.do(Fault(FaultKind.KILL, ("s2",)), "s2"))
+        until(lambda: typed(hosts[1], "systemctl show -P ActiveState volstore").strip() == "active", "s2 runs again")
+
+
+def test_a_cluster_from_setup_passes_the_drills_of_its_printed_file(lab):
+    hosts = _three_servers(lab)
 
     def here(text):
         return re.sub(r"10\.0\.0\.(\d)", lambda found: hosts[int(found[1]) - 1].address, text)

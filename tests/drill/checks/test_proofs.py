@@ -149,10 +149,13 @@ def test_another_effect_than_the_faults_own_is_refuted(kind, during, after, said
     assert (proof.verdict, proof.detail) == (Verdict.REFUTED, said)
 
 
-def test_a_short_pause_is_unproven_and_doesnt_fail_the_drill():
-    check = took_effect([judged(sightings("pause", silent("s2"), lasts=0.2))])
-    assert (check.passed, check.unproven, check.detail) == (True, True, "0 of 1 faults were observed")
+def test_a_short_pause_is_unproven_and_a_drill_needs_one_proven_fault():
+    short = judged(sightings("pause", silent("s2"), lasts=0.2))
+    check = took_effect([short, judged(sightings("pause", silent("s2")))])
+    assert (check.passed, check.unproven, check.detail) == (True, True, "1 of 2 faults were observed")
     assert check.history == ["pause of s2 is unproven: the pause of s2 was too short to be seen"]
+    assert (took_effect([short]).passed, took_effect([short]).history) == (False, check.history)
+    assert not took_effect([]).passed
 
 
 def test_a_refuted_fault_fails_the_drill_and_names_the_command():

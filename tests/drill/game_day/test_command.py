@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 from dataclasses import replace
 from xml.etree import ElementTree
 
@@ -43,7 +44,8 @@ def test_a_newcomer_sees_a_whole_game_day_and_is_told_what_was_left_out(game_day
     assert (code, outcomes) == (0, ["passed", "passed", "not run", "passed", "passed", "passed"]), result
     assert result["verdict"][0].startswith("A throw-away cluster passed its game day")
     assert "partition wasn't possible here" in result["verdict"][0]
-    assert result["verdict"][2].endswith("the owner's 20 volumes are unchanged.")
+    assert result["verdict"][2].endswith("the 20 sample volumes of the throw-away cluster are unchanged.")
+    assert not re.search("owner|the real registry", json.dumps(result["verdict"]) + json.dumps(result["steps"]))
     assert result["backup"]["volumes"] == 20
     assert json.loads((tmp_path / "3-kill/result.json").read_text())["cluster"] == result["cluster"]
     page = (tmp_path / "report.html").read_text()

@@ -1,6 +1,7 @@
 """A game day fails unless the latest backup restores to what the real registry had. The cluster has TLS and tokens."""
 
 import os
+import re
 import socket
 import subprocess
 import sys
@@ -14,7 +15,7 @@ from tests.drill.helpers import left_of
 from tests.registry.backup.storage import bucket
 from volstore.drill.exchange import Exchange
 from volstore.drill.game_day import report, restore, sandbox
-from volstore.drill.game_day.run import play
+from volstore.drill.game_day.run import is_recent, play
 from volstore.drill.targets.local import LocalTarget
 from volstore.drill.targets.target import Backups, run
 from volstore.registry.backup.archive import pack, unpack
@@ -71,6 +72,21 @@ async def played(folder, backups=None, change=lambda early, late: early, **setti
     return day
 
 
+@pytest.mark.parametrize(
+    ("limit", "check"),
+    [("max_age", "The latest backup is recent enough"), ("max_restore_time", "The restore is quick enough")],
+)
+async def test_a_missed_objective_of_the_backup_fails_the_game_day(tmp_path, limit, check):
+    day = await played(tmp_path, {limit: 1e-6})
+    assert [one.name for part in day.parts for one in part.checks if not one.passed] == [check]
+
+
+@pytest.mark.parametrize(("minutes", "passes"), [(119, True), (121, False)])
+def test_a_backup_is_recent_for_two_hours(minutes, passes):
+    check = is_recent("1970-01-01T00:00:00Z", minutes * 60, Backups("").max_age)
+    assert (check.passed, check.detail) == (passes, f"it is {minutes} min old; the objective is 2h")
+
+
 def failures(day):
     return " ".join(" ".join([c.detail, *c.history]) for part in day.parts for c in part.checks if not c.passed)
 
@@ -87,7 +103,7 @@ async def test_the_backup_is_compared_at_its_own_index_although_the_owner_has_wr
     assert day.passed, failures(day)
     assert (day.restored.volumes, day.own.before, day.restored.address) == (1, 2, f"{tmp_path}/backups/{NAME} on s1")
     assert "the backups on s0 can't be listed" in report.html(day)
-    assert "was restored and matched the real registry" in report.verdict(day)[2]
+    assert re.search(r"was restored in \d.* and matched the real registry", report.verdict(day)[2])
 
 
 async def test_an_encrypted_backup_in_a_bucket(tmp_path, monkeypatch):
@@ -159,6 +175,7 @@ async def test_the_restore_runs_where_nothing_of_this_machine_can_be_reached():
         pytest.skip(why)
     with socket.create_server(("127.0.0.1", 0)) as receiver:
         program = f"""
+import re
 import socket, sys
 from {sandbox.__name__} import main, __dict__ as names
 names["_restore"] = lambda *files: socket.socket().connect_ex({receiver.getsockname()}) == 0

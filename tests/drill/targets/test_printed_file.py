@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from volstore.cli.drill import drill
 from volstore.client import Connection
 from volstore.drill.targets.existing import read_cluster_file
-from volstore.drill.targets.printed_file import printed_file
+from volstore.drill.targets.printed_file import printed_file, token_lines
 from volstore.drill.targets.target import Backups, Fault, FaultKind, TargetError
 from volstore.tls.certificates import create_authority
 
@@ -33,19 +33,23 @@ def test_the_file_needs_no_other_file_and_has_four_faults(tmp_path, host, ip):
     create_authority(tmp_path, now=datetime.now(UTC))
     authority = tmp_path / "ca.pem"
     authority.write_text(f'# """ C:\\new ü\n{authority.read_text()}')
-    text = printed_file(Connection("https://a", TOKEN, cacert=str(authority)), members(host))
+    text = token_lines(TOKEN, "tomorrow") + printed_file(
+        Connection("https://a", "own", cacert=str(authority)), members(host)
+    )
+    assert '"own"' not in text
     authority.unlink()
     file = read(tmp_path, text)
     assert (file.access.token, len(file.access.tls.get_ca_certs())) == (TOKEN, 1)
     assert [node.url for node in file.nodes] == [f"https://{host.format(n)}:5646" for n in (1, 2, 3)]
     possible = {kind for kind in FaultKind if file.has(Fault(kind, ("s2",))) is None}
     assert possible == {"kill", "restart", "pause", "partition"}
-    cut = Fault(FaultKind.PARTITION, ("s2",))
-    for verb, commands in (("add", file.do(cut, "s2")), ("delete", file.heal(cut, "s2"))):
-        assert [" ".join(command) for command in commands] == [
-            f"ssh {host.format(2).strip('[]')} sudo {ip} rule {verb} ipproto tcp {end} 5647 blackhole"
-            for end in ("dport", "sport")
-        ]
+    cut, root = Fault(FaultKind.PARTITION, ("s2",), lasts=2.5), f"ssh {host.format(2).strip('[]')} sudo "
+    do, heal = ([" ".join(command).removeprefix(root) for command in of(cut, "s2")] for of in (file.do, file.heal))
+    rules = [f"{ip} rule %s ipproto tcp {end} 5647 blackhole" for end in ("dport", "sport")]
+    assert do[2:] == [rule % "add" for rule in rules]
+    assert heal == [*(rule % "delete" for rule in rules), "systemctl stop 'volstore-drill-partition-*'"]
+    for timer, undo in zip(do[:2], heal[:2], strict=True):
+        assert re.fullmatch(rf"systemd-run .*--on-active=2\.5s2min .* {undo}", timer)
 
 
 def test_the_file_says_where_the_backups_are(tmp_path):
@@ -69,6 +73,7 @@ def test_the_proxy_counts_once_its_lines_are_switched_on(tmp_path):
         ("# [proxy]", '[proxy]\nurl = "10.0.0.9"', "proxy: '10.0.0.9' is no URL"),
         ("# [proxy]", '[proxy]\nurl = "https://a"\nca_file = "absent"', "proxy: can't use the ca_file absent"),
         ('through = "ssh {host}', 'through = "ssh {hots}', "backups.through: no placeholder {hots}"),
+        ("[backups]", '[backups]\nmax_age = "soon"', "backups.max_age: "),
         ("/var/lib/volstore-backups", "", "backups.place: it is empty"),
     ],
 )
