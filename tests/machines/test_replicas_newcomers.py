@@ -76,6 +76,6 @@ def test_a_host_that_joins_a_new_cluster_before_the_restore_keeps_the_link_of_it
     for host in (other, holder):
         join(host)
     replicas.in_step()
-    replicas.hub("volstore operator failover resume --yes")
+    replicas.hub("volstore operator failover resume --after-restore --yes")
     replicas.start_writer(other)
     replicas.compare_copies()

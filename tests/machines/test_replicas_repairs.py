@@ -220,7 +220,7 @@ def test_a_restore_of_the_registry_does_not_bring_the_old_holder_back(replicas):
     replicas.hub(f"volstore operator backup restore --yes {backup}")
     old.link(up=True)
     replicas.in_step()
-    replicas.hub("volstore operator failover resume --yes")
+    replicas.hub("volstore operator failover resume --after-restore --yes")
     assert replicas.settle() == (new, old)
     assert replicas.writes(new) == run
 
@@ -245,7 +245,7 @@ def test_servers_that_have_forgotten_a_takeover_thaw_nobody_until_both_hosts_hav
     replicas.serves(new)
     new.reach(HUB, can=True)
     replicas.in_step()
-    replicas.hub("volstore node hosts-checked; volstore operator failover resume --yes")
+    replicas.hub("volstore node hosts-checked; volstore operator failover resume --after-restore --yes")
     replicas.until(lambda: replicas.succeeds(new, "volstore node adopt"), "the new holder's mount is registered")
     replicas.compare_copies()
 

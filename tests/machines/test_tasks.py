@@ -189,7 +189,7 @@ def test_two_lost_hosts_take_ten_commands_and_keep_the_settings(three):
     typed += follow(three, "Two lost hosts", slice(4, 7))
     names_next(three, "volstore volume revert")
     typed += follow(three, "Two lost hosts", slice(7, 8))
-    names_next(three, "volstore operator failover resume")
+    names_next(three, "volstore operator failover resume --after-restore")
     assert typed + follow(three, "Two lost hosts", slice(8, None)) == 10
     three.go_on_from(saved)
     becomes_healthy(three)

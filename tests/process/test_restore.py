@@ -61,7 +61,7 @@ def test_a_name_keeps_its_disk_and_its_one_writer(site):
     for volume, text in (("db", "NEW"), ("db-old", "OLD")):
         read = (mount(site, "a", volume) / "data").read_text()
         assert (on(site, "a", "unmount", volume)[0], read) == (0, text)
-    assert "Failover is active" in site.done("operator", "failover", "resume", "--yes")
+    assert "Failover is active" in site.done("operator", "failover", "resume", "--after-restore", "--yes")
 
 
 @needs_root
@@ -84,13 +84,13 @@ def test_an_old_schedule_prunes_nothing_before_the_resume(site):
     collected = snapshots()
 
     said = site.done("operator", "snapshot", "restore", "--yes", backup)
-    assert ("* schedule default/logs" in said, "failover resume" in said) == (True, True), said
+    assert ("* schedule default/logs" in said, "failover resume --after-restore" in said) == (True, True), said
     until(lambda: len(snapshots() - collected) >= 3, "new snapshots are taken")
     assert collected <= snapshots()
     assert any("no snapshot is pruned" in problem for problem in site.problems("s1"))
     assert min(collected) in site.done("operator", "failover", "status")
 
-    said = site.done("operator", "failover", "resume", "--yes")
+    said = site.done("operator", "failover", "resume", "--after-restore", "--yes")
     assert all(f"* snapshot {name} of volume default/logs" in said for name in collected), said
     until(lambda: not collected & snapshots(), "the schedule prunes")
     schedule("off")

@@ -207,7 +207,7 @@ def test_backups_give_way_to_a_service_and_outlast_their_volume_and_the_registry
     # The registry goes back to a time before that backup, and the list is read from the target again.
     lab.volstore("operator", "backup", "restore", "--yes", "registry.snap")
     until(lambda: states(lab, "db1") == ["good"] * 2, "both backups are listed", 180)
-    lab.volstore("operator", "failover", "resume", "--yes")
+    lab.volstore("operator", "failover", "resume", "--after-restore", "--yes")
     # A delete is refused until both hosts have reported their mounts again, whereas a mount waits for that.
     b.sh("volstore mount db1 /srv/again; volstore unmount db1")
 

@@ -35,7 +35,7 @@ def test_a_node_becomes_the_server_of_a_new_cluster_and_all_mounts_stay(lab):
     typed(a, f"volstore setup node --join {token}")
     assert "delete that file instead" in b.run(f"volstore setup node --join {token}").stdout
     typed(b, f"rm /etc/volstore/ca.pem; volstore setup node --join {token}")
-    typed(a, "volstore operator failover resume --yes")
+    typed(a, "volstore operator failover resume --after-restore --yes")
 
     typed(a, "systemctl restart volstore")  # The server can still read its files.
     until(lambda: succeeds(a, "volstore operator health"), "the cluster is healthy", 180)

@@ -75,6 +75,8 @@ def test_two_hosts_are_replaced_under_their_names(lab, hosts):
     a, b = (reinstall(lab, host, printed) for host in (a, b))
     for host in (a, b):
         typed(host, INSTALL)
-    typed(c, "volstore operator failover resume --yes")  # The status names this only if the pause holds something back.
+    typed(
+        c, "volstore operator failover resume --after-restore --yes"
+    )  # The status names this only if the pause holds something back.
     until(lambda: is_healthy(c), "the cluster is healthy", 120)
     assert a.sh("cat /srv/db/file") == "rows\n"

@@ -128,7 +128,7 @@ async def test_both_lost_hosts_take_ten_commands_and_nothing_is_deleted_for_the_
     for name in "ab":
         await owner.installs(name)
     await owner.follows("volume revert")
-    await owner.follows("operator failover resume")
+    await owner.follows("operator failover resume --after-restore")
     assert (len(owner.typed), owner.hosts_of_copies(), machine.read()) == (10, ["new-a", "new-b"], "saved rows")
     assert [row.volume.external_id for row in machine.state.kept] == [DISK[1]]
     for node in owner.hosts_of_copies():
@@ -161,7 +161,7 @@ async def test_a_protected_volume_is_restored_only_after_both_hosts_have_left_an
     for name in "ab":
         owner.sets_up(name)
     await owner.follows("volume revert")
-    await owner.follows("operator failover resume")
+    await owner.follows("operator failover resume --after-restore")
     assert owner.machine.read() == "saved rows"
     assert "is protected" in (await cli("volume", "revert", "v", "--from-backup", "v")).stderr
 

@@ -32,9 +32,9 @@ from volstore.registry.core.failover import tables
 from volstore.registry.core.failover.commands import (
     AssignCheckers,
     DeleteFenceDevice,
-    PauseFailover,
     ReportCheck,
     ReportFence,
+    ResumeAfterRestore,
     ReviewFence,
     SetFailover,
 )
@@ -283,7 +283,7 @@ def test_a_restore_pauses_failover_and_keeps_the_present_fences():
     restore(machine, before)
     assert (paused(machine.state), review(machine), holder(machine)) == ("a backup was restored", "off", "")
     assert paused(machine.restored().state)
-    machine.done(PauseFailover(False))
+    machine.done(ResumeAfterRestore())
     report(machine, "a", boot="next")
     assert (paused(machine.state), review(machine)) == ("", "lifted")
 
@@ -301,9 +301,9 @@ def test_after_a_recovery_the_hosts_are_checked_before_failover_resumes():
     machine.done(SetNodeStatus("a", "down"))
     machine.done(NoteRecovery())
     assert "failover is paused (the cluster was recovered)" in begin(machine).text
-    assert "hosts-checked" in machine.do(PauseFailover(False)).text
+    assert "hosts-checked" in machine.do(ResumeAfterRestore()).text
     machine.done(ConfirmNodes())
-    machine.done(PauseFailover(False))
+    machine.done(ResumeAfterRestore())
     assert begin(machine).status == 200
 
 

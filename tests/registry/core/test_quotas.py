@@ -27,6 +27,7 @@ STORE_TEXT = {
     "JoinQueueWithOthers": ONE_TURN_EACH,
     "JoinServer": "A join token for servers gives a management token anyway.",
     "NoteDisk": "It replaces the one row of a registered volume's disk.",
+    "ResumeAfterRestore": "It stores no text.",
     "PauseFailover": "There is one reason, cut to LONGEST_REASON.",
     "RecallPair": "It replaces the pair of a replicated disk, whose texts are limited.",
     "RememberAnswer": "Its text is cut to LONGEST_TEXT, and a caller has only its share of the remembered keys.",

@@ -16,7 +16,7 @@ from volstore.registry.core.attachments.commands import FenceNode, ReportAttachm
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.registry.core.claims.rows import WRITE
-from volstore.registry.core.failover.commands import PauseFailover, SetFailover
+from volstore.registry.core.failover.commands import PauseFailover, ResumeAfterRestore, SetFailover
 from volstore.registry.core.failover.device_commands import SetFenceDevice
 from volstore.registry.core.failover.host_commands import RequestPowerOff
 from volstore.registry.core.failover.rows import Switch
@@ -352,7 +352,7 @@ class World:
             self.apply(RestorePiece("r", 1, data))
             if self.operator(RestoreBackup("r")):
                 self._set_devices(*self.hosts)
-                self.later(10, self._insist, PauseFailover(False))
+                self.later(10, self._insist, ResumeAfterRestore())
 
     def cold_start(self, boot_seconds):
         """All hosts lose power together, and need different times to boot."""

@@ -20,6 +20,7 @@ from volstore.registry.core.claims.rows import Allocation, Claim
 from volstore.registry.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.registry.core.nodes.naming import host_name, node_argument, node_name
 from volstore.registry.core.nodes.rows import Node
+from volstore.registry.core.restores import pause
 from volstore.registry.core.rules import id_refusal
 from volstore.registry.core.standbys.rows import Standby
 from volstore.registry.core.standbys.states import service_command
@@ -66,6 +67,7 @@ _ABOUT_OLD_RELEASES = {
         ": repeat this in a moment"
     ),
 }
+_RESUME = re.compile(r"volstore operator failover resume(?! --after-restore)")
 _NO_MODES = "validation: missing access mode, missing attachment mode"
 
 
@@ -92,6 +94,11 @@ def without_old_releases(text: str) -> str:
     for stored, shown in _ABOUT_OLD_RELEASES.items():
         text = text.replace(stored, shown)
     return text
+
+
+def with_resume_flag(state: State, text: str) -> str:
+    """Give the advice to resume failover the flag that it needs during the pause after a restore."""
+    return _RESUME.sub(r"\g<0> --after-restore", text) if pause.reason(state) else text
 
 
 def not_found(state: State, text: str, namespace: str) -> str:
@@ -194,7 +201,7 @@ def for_people(state: State, text: str, namespace: str = "") -> str:
     text = _FOR_ALLOCATIONS.sub(partial(users_for, "for "), text)
     text = _OWN_ALLOCATION.sub(partial(users_for, ""), text)
     text = _FREEING.sub(lambda found: f"{found[1].replace(' -n', ' --n')} -- {found[2]}", text)
-    text = without_old_releases(text).replace(_HEARD, _HEARD_LATELY)
+    text = with_resume_flag(state, without_old_releases(text)).replace(_HEARD, _HEARD_LATELY)
     text = _FENCE.sub(fence, text)
     text = _ENDING.sub(
         lambda found: command_line(found[1].replace("-off", "--off"), node_argument(state, found[2])), text

@@ -24,6 +24,7 @@ from volstore.registry.core.answers import RememberAnswer
 from volstore.registry.core.attachments.commands import CancelOperation, FenceNode, ReportAttachments, ReportOutcome
 from volstore.registry.core.claims.allocation_commands import DeleteAllocation, PutAllocations, PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import (
+    ClaimAfterRestore,
     ClaimVolume,
     DetachVolume,
     ReleaseClaim,
@@ -45,6 +46,7 @@ from volstore.registry.core.failover.commands import (
     PauseFailover,
     ReportCheck,
     ReportFence,
+    ResumeAfterRestore,
     ReviewFence,
     SetFailover,
 )
@@ -164,6 +166,7 @@ from volstore.registry.core.restores.commands import (
     BeginRestore,
     ConfirmNodes,
     NoteRecovery,
+    RestoreAsPreviewed,
     RestoreBackup,
     RestorePiece,
 )
@@ -420,6 +423,9 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (RestoreForeignBackup("id"), set()),
     (RestoreBackupV2("id"), set()),
     (RestoreBackup("id"), set()),
+    (RestoreAsPreviewed("id"), set()),
+    (ClaimAfterRestore("default", "v", "a1", 0), set()),
+    (ResumeAfterRestore(), {"operate"}),
     (CancelOperation("op-1-0"), set()),
     (BootstrapAcl("accessor", b"hash"), set(CALLERS)),
     (PutAclPolicy("p", "", "", parse_policy("")), set()),

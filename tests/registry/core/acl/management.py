@@ -12,7 +12,7 @@ from volstore.registry.core.acl.commands import (
 )
 from volstore.registry.core.acl.methods import DeleteAuthMethod, DeleteBindingRule, LogIn, PutAuthMethod, PutBindingRule
 from volstore.registry.core.attachments.commands import CancelOperation, FenceNode
-from volstore.registry.core.claims.commands import SweepClaims, SweepClaimsOfGoneAllocations
+from volstore.registry.core.claims.commands import ClaimAfterRestore, SweepClaims, SweepClaimsOfGoneAllocations
 from volstore.registry.core.classes.commands import DeleteClass, PutClass, PutGuardedClass, PutPausingClass
 from volstore.registry.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
 from volstore.registry.core.failover.commands import AssignCheckers, BeginFence, DeleteFenceDevice, ReviewFence
@@ -46,7 +46,7 @@ from volstore.registry.core.notify.commands import RecordTold, SetReceivers
 from volstore.registry.core.replicas.checks import CompareCopies
 from volstore.registry.core.replicas.commands import ReplaceCopy, UseCopy
 from volstore.registry.core.replicas.tunnel_moves import MoveIntoTunnel
-from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery, RestoreBackup
+from volstore.registry.core.restores.commands import ConfirmNodes, NoteRecovery, RestoreAsPreviewed, RestoreBackup
 from volstore.registry.core.schedules.commands import RunSchedules
 from volstore.registry.core.volume_backups.commands import (
     DeleteOthersBackups,
@@ -105,6 +105,8 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         ConfirmNodes,
         RestoreForeignBackup,
         RestoreBackup,
+        RestoreAsPreviewed,
+        ClaimAfterRestore,
         EndDrain,
         AskPlugins,
         RunSchedules,

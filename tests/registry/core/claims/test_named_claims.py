@@ -19,7 +19,7 @@ from volstore.registry.core.claims.holders import claims
 from volstore.registry.core.claims.named import ClaimByName, ReleaseByName, number_in
 from volstore.registry.core.claims.rows import READ, READY_TO_FREE, WRITE
 from volstore.registry.core.commands import quota_refusal
-from volstore.registry.core.failover.commands import PauseFailover
+from volstore.registry.core.failover.commands import ResumeAfterRestore
 from volstore.registry.core.lifecycle.commands import DeleteVolume
 from volstore.registry.core.nodes.commands import DeleteNode
 from volstore.registry.core.nodes.plugin_commands import RegisterPlugin
@@ -54,12 +54,12 @@ def held(machine, id="v"):
 def restore(machine, data, *, foreign):
     stage(machine, data, size=10**5)
     machine.done(RestoreBackup("r", foreign=foreign))
-    machine.done(PauseFailover(False))
+    machine.done(ResumeAfterRestore())
 
 
 def recover(machine):
     machine.done(NoteRecovery())
-    machine.done(PauseFailover(False))
+    machine.done(ResumeAfterRestore())
 
 
 @pytest.mark.parametrize("access_mode", ACCESS_MODES_TODAY[:-1])

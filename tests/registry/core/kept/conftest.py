@@ -6,7 +6,7 @@ from tests.registry.core.lifecycle.fleet import NODES, Fleet
 from volstore.registry.core.attachments.commands import ReportAttachments
 from volstore.registry.core.classes.commands import PutClass, PutGuardedClass
 from volstore.registry.core.classes.rows import GuardedClass, Schedule, VolumeClass
-from volstore.registry.core.failover.commands import PauseFailover
+from volstore.registry.core.failover.commands import ResumeAfterRestore
 from volstore.registry.core.lifecycle.commands import CreateVolumes, TakeSnapshots, WantedSnapshot
 from volstore.registry.core.lifecycle.guards import KNOWS_ROOTS
 from volstore.registry.core.state import State
@@ -69,7 +69,7 @@ class Site(Fleet):
         self.hosts_report()
 
     def resume(self):
-        self.ask(PauseFailover(False))
+        self.ask(ResumeAfterRestore())
 
     def reason(self, outcome):
         return self.state.outcomes.reason_of(outcome)

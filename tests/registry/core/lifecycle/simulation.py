@@ -22,7 +22,7 @@ from volstore.registry.api.lifecycle.work import _lease as lease_of
 from volstore.registry.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.registry.core.attachments.rows import UnexpectedMount
 from volstore.registry.core.claims.commands import ReleaseClaim
-from volstore.registry.core.failover.commands import PauseFailover
+from volstore.registry.core.failover.commands import ResumeAfterRestore
 from volstore.registry.core.lifecycle.commands import RenewLease, ReportCall
 from volstore.registry.core.lifecycle.guards import KNOWS_ROOTS
 from volstore.registry.core.lifecycle.rows import CLEAN_UP
@@ -209,7 +209,7 @@ class World(Fleet):
 
     def resume(self):
         self.seen["at stake"] += len(at_stake.listed(self.state))
-        self.done(PauseFailover(False))
+        self.done(ResumeAfterRestore())
         self.witness.is_paused = False
 
     # The promises.

@@ -26,7 +26,7 @@ from volstore.registry.core.attachments.commands import FenceNode
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.registry.core.claims.rows import WRITE
-from volstore.registry.core.failover.commands import PauseFailover, SetFailover
+from volstore.registry.core.failover.commands import PauseFailover, ResumeAfterRestore, SetFailover
 from volstore.registry.core.kept.commands import EmptyBin, RestoreVolume
 from volstore.registry.core.lifecycle.commands import DeleteVolume, ExpandVolume
 from volstore.registry.core.nodes.commands import SetNodeStatus, UpdateDrain
@@ -77,7 +77,7 @@ class Lives(Machine):
             self.done(SetNodeStatus(node, "ready"))
             report(self, node)
             self.done(FenceNode(node, False))
-        self.done(PauseFailover(False))
+        self.done(ResumeAfterRestore())
         for node in NODES * 8:
             self.host(node)
         copies = {copy.id: self.written[row.key] for row in self.state.replicas for copy in row.pair.copies}

@@ -9,7 +9,7 @@ from tests.registry.core.machine import Machine
 from tests.registry.core.replicas.cluster import DISK, ask, held, hosts, pair, refusal, request, retired, shown
 from volstore.protocol.replicas import ALONE, PARTED, TAKE_OVER
 from volstore.registry.core.attachments.commands import FenceNode
-from volstore.registry.core.failover.commands import PauseFailover
+from volstore.registry.core.failover.commands import ResumeAfterRestore
 from volstore.registry.core.nodes.commands import SetNodeStatus
 from volstore.registry.core.replicas.commands import OUTDATED, RecallPair, ReplaceCopy, UseCopy
 from volstore.registry.core.replicas.demand import is_fenced, orders_for
@@ -166,6 +166,6 @@ def test_after_a_recovery_a_standby_takes_over_only_once_failover_is_resumed():
     machine.done(ConfirmNodes())
     machine.done(SetNodeStatus("a", "down"))
     assert "isn't due" in refusal(machine, request(machine, "b", TAKE_OVER))
-    machine.done(PauseFailover(False))
+    machine.done(ResumeAfterRestore())
     ask(machine, "b", TAKE_OVER, PARTED)
     assert shown(machine) == "a:behind b:current*"

@@ -37,7 +37,7 @@ from volstore.protocol.replicas import (
 from volstore.registry.core.attachments.commands import FenceNode
 from volstore.registry.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.registry.core.claims.rows import WRITE
-from volstore.registry.core.failover.commands import PauseFailover
+from volstore.registry.core.failover.commands import ResumeAfterRestore
 from volstore.registry.core.kept.commands import ForgetKept
 from volstore.registry.core.lifecycle.commands import DeleteVolume
 from volstore.registry.core.nodes.commands import DeleteNode, SetNodeStatus
@@ -107,7 +107,7 @@ def test_a_replacement_outlasts_a_loss_and_erases_nothing_before_the_resume(loss
     for node, name in (("a", RESYNC), ("c", IN_STEP), ("a", IN_STEP)):
         ask(machine, node, name)
     assert (pools(machine.volume("v")), retired(machine)) == (["pool-a", "pool-c"], {"b": False})
-    machine.done(PauseFailover(False))
+    machine.done(ResumeAfterRestore())
     assert retired(machine) == {"b": True}
 
 
@@ -278,7 +278,7 @@ def test_an_old_copy_that_was_due_to_be_erased_stays_after_a_recovery():
     machine = hosts()
     create(machine, on="a,b")
     machine.done(ReplaceCopy(*DISK, "b"))
-    for command in (NoteRecovery(), ConfirmNodes(), PauseFailover(False)):
+    for command in (NoteRecovery(), ConfirmNodes(), ResumeAfterRestore()):
         machine.done(command)
         assert retired(machine) == {"a": False, "b": False}, "the disk may not be blank any more"
 

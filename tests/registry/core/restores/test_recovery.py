@@ -17,7 +17,7 @@ from volstore.registry.core.attachments.commands import FenceNode, ReportAttachm
 from volstore.registry.core.cluster_commands import AdvanceTime
 from volstore.registry.core.codec import decode
 from volstore.registry.core.commands import Command
-from volstore.registry.core.failover.commands import PauseFailover
+from volstore.registry.core.failover.commands import ResumeAfterRestore
 from volstore.registry.core.namespaces.commands import PutNamespace
 from volstore.registry.core.nodes.commands import ReportNode
 from volstore.registry.core.restores.commands import (
@@ -227,6 +227,6 @@ def test_without_agents_the_index_leaps_after_a_recovery_from_level_9_on(level, 
 def test_a_registry_without_agents_needs_only_a_resume_after_a_loss(lose: Lose) -> None:
     machine = lose(Machine().measured())
     (problem,) = of_registry(machine.state, NO_CLOCK)
-    assert problem.text.endswith("run volstore operator failover resume")
-    machine.done(PauseFailover(False))
+    assert problem.text.endswith("run volstore operator failover resume --after-restore")
+    machine.done(ResumeAfterRestore())
     assert not list(of_registry(machine.state, NO_CLOCK))

@@ -3,6 +3,7 @@
 from hashlib import sha256
 
 import pytest
+from msgspec.structs import astuple
 
 from tests.registry.core.acl.access import do_as, put_policy, put_token
 from tests.registry.core.machine import Machine, allocation, claim_volume, grant_token, volume
@@ -13,19 +14,23 @@ from volstore.registry.core.acl.commands import DeleteAclPolicy, DeleteAclToken,
 from volstore.registry.core.acl.methods import PutAuthMethod, PutBindingRule
 from volstore.registry.core.acl.rows import Caller, MethodConfig
 from volstore.registry.core.claims.allocation_commands import PutAllocations
+from volstore.registry.core.claims.commands import ClaimAfterRestore
 from volstore.registry.core.claims.named import ClaimByName
 from volstore.registry.core.claims.rows import WRITE
-from volstore.registry.core.failover.commands import PauseFailover
+from volstore.registry.core.facts.commands import SetFacts
+from volstore.registry.core.failover.commands import PauseFailover, ResumeAfterRestore
 from volstore.registry.core.kept import making_room
 from volstore.registry.core.kept.commands import RestoreVolume
 from volstore.registry.core.lifecycle.disks.lives import in_remade_namespace
 from volstore.registry.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.registry.core.nodes.commands import DeleteNode
 from volstore.registry.core.restores import pause
-from volstore.registry.core.restores.commands import NoteRecovery, RestoreBackup
-from volstore.registry.core.store import tombstones
+from volstore.registry.core.restores.commands import NoteRecovery, RestoreAsPreviewed, RestoreBackup
+from volstore.registry.core.restores.preview_digest import digest_of
+from volstore.registry.core.store import levels, tombstones
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.registry.health.services.failover import of_failover
+from volstore.registry.health.wording import for_people
 
 
 def registry(*volumes, **more):
@@ -87,7 +92,7 @@ def test_another_clusters_backup_adds_its_claims_to_the_present_ones(registered)
     assert new.restored().fsm.digest() == new.fsm.digest()
     restore(new, backup_of(new))
     assert pause.only_reads(new.restored().state)
-    new.done(PauseFailover(False))
+    new.done(ResumeAfterRestore())
     assert (writes(new, "db", "n2"), writes(new, "logs", "n2")) == (False, False)
 
 
@@ -106,10 +111,10 @@ def test_a_cluster_that_may_lack_claims_gives_no_claims_until_it_is_resumed(way)
     by_name = ClaimByName("default", "named", "program", WRITE)
     assert (writes(new, "db", "n2"), writes(new, "logs", "n1")) == (False, False)
     (problem,) = of_failover(new.state)
-    assert problem.text.endswith("volstore operator failover resume")
+    assert problem.text.endswith("volstore operator failover resume --after-restore")
     refused = new.do(by_name)
-    assert (refused.status, refused.text) == (409, f"unschedulable: {problem.text}")
-    new.done(PauseFailover(False))
+    assert (refused.status, for_people(new.state, refused.text)) == (409, f"unschedulable: {problem.text}")
+    new.done(ResumeAfterRestore())
     assert (writes(new, "logs", "n2"), writes(new, "logs", "n1")) == (False, True)
     assert (writes(new, "db", "n2"), new.do(by_name).status, list(of_failover(new.state))) == (True, 200, [])
 
@@ -313,6 +318,64 @@ def test_only_a_management_token_can_make_an_allocations_lost_claim_again():
     machine.done(PutAllocations((allocation("a1", node_id="n1"),)))
     claim = claim_volume("default", "db", "a1", WRITE)
     assert do_as(machine, Caller("owner"), ClaimByName("default", "db", "program", WRITE)).status == 409
-    assert [do_as(machine, Caller(name), claim).status for name in ("scheduler", "owner")] == [409, 200]
-    machine.done(PauseFailover(False))
+    assert [do_as(machine, Caller(name), claim).status for name in ("scheduler", "owner")] == [409, 409]
+    again = ClaimAfterRestore(*astuple(claim))
+    assert [do_as(machine, Caller(name), again).status for name in ("scheduler", "owner")] == [403, 200]
+    machine.done(ResumeAfterRestore())
     assert not writes(machine, "db", "n2")
+
+
+@pytest.mark.parametrize(("level", "status"), [(15, 200), (levels.RESUMES_SPARE_RESTORES, 409)])
+def test_the_end_of_a_maintenance_does_not_end_the_pause_after_a_recovery(level, status):
+    machine = registry("db", level=level)
+    machine.done(NoteRecovery())
+    machine.done(PauseFailover(True, "new switches"))
+    resumed = machine.do(PauseFailover(False))
+    assert (resumed.status, "resume --after-restore" in resumed.text) == (status, status == 409)
+    assert writes(machine, "db", "n1") == (status == 200)
+
+
+@pytest.mark.parametrize(
+    ("saved_at", "level", "statuses"),
+    [(15, 15, [200, 200]), (15, 16, [409, 409]), (9, 16, [409, 409]), (7, 16, [409, 200])],
+)
+def test_a_management_tokens_ordinary_claim_after_a_restore_to_new_servers(saved_at, level, statuses):
+    old = registry("db", "logs")
+    old.done(PutAllocations((allocation("saved", node_id="n1"),)))
+    old.state.level = saved_at
+    new = Machine(level)
+    put_token(new, "owner")
+    stage(new, backup_of(old))
+    new.done(RestoreBackup("r", keep_access=True, foreign=True, hosts_checked=True))
+    new = new.restored()
+    new.done(PutAllocations((allocation("later", node_id="n2"),)))
+    claims = claim_volume("default", "db", "later", WRITE), claim_volume("default", "logs", "saved", WRITE)
+    assert [do_as(new, Caller("owner"), claim).status for claim in claims] == statuses
+
+
+@pytest.mark.parametrize(
+    ("meanwhile", "keep_access", "status"),
+    [
+        (
+            lambda machine: machine.register(volume("db", access_mode="single-node-writer", secrets={"a": "b"})),
+            True,
+            409,
+        ),
+        (lambda machine: machine.register(volume("new")), True, 409),
+        (lambda machine: machine.done(SetFacts("default", "db", {"backup_schedule": "off"})), True, 409),
+        (lambda machine: machine.done(DeregisterVolume("default", "db")), True, 409),
+        (lambda machine: machine.done(PutNamespace("team")), True, 409),
+        (lambda machine: put_token(machine, "login"), False, 409),
+        (lambda machine: put_token(machine, "login"), True, 200),
+        (lambda machine: writes(machine, "db", "n1"), True, 200),
+        (lambda machine: machine.report("n3"), True, 200),
+    ],
+)
+def test_a_restore_undoes_only_what_its_preview_has_seen(meanwhile, keep_access, status):
+    machine = registry("db")
+    backup = backup_of(machine)
+    trial = tried([backup], backup, RestoreBackup("r", keep_access), machine.clock)
+    assert meanwhile(machine) is not False
+    stage(machine, backup)
+    restored = machine.do(RestoreAsPreviewed("r", keep_access, digest=digest_of(trial.before, keep_access=keep_access)))
+    assert (restored.status, bool(pause.reason(machine.state))) == (status, status == 200)

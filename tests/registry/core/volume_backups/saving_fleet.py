@@ -9,7 +9,7 @@ from tests.registry.core.lifecycle.fleet import Fleet
 from tests.registry.core.volume_backups.restic import Restic
 from volstore.protocol import backup_jobs as jobs
 from volstore.registry.api.lifecycle.work import assigned, result_of
-from volstore.registry.core.failover.commands import PauseFailover
+from volstore.registry.core.failover.commands import ResumeAfterRestore
 from volstore.registry.core.lifecycle.commands import ReportCall
 from volstore.registry.core.restores.commands import ConfirmNodes
 from volstore.registry.core.volume_backups import catalogue, schedules
@@ -55,7 +55,7 @@ class SavingFleet(Fleet):
     def resume(self):
         """End the pause after a recovery, or after the restore of another cluster's backup."""
         self.done(ConfirmNodes())
-        self.done(PauseFailover(False))
+        self.done(ResumeAfterRestore())
 
     def finish(self, command):
         """Do a command and all work that follows, and return the last of its operations."""

@@ -23,7 +23,7 @@ from volstore.registry.api.lifecycle.work import _lease as lease_of
 from volstore.registry.core.attachments.commands import ReportAttachments
 from volstore.registry.core.classes.commands import PutGuardedClass
 from volstore.registry.core.classes.rows import GuardedClass
-from volstore.registry.core.failover.commands import PauseFailover
+from volstore.registry.core.failover.commands import ResumeAfterRestore
 from volstore.registry.core.kept.commands import RestoreVolume, RevertToKept
 from volstore.registry.core.lifecycle.commands import CancelVolumeOperation, CreateVolumes, DeleteVolume, ReportCall
 from volstore.registry.core.nodes.commands import SetNodeStatus
@@ -139,7 +139,7 @@ class World(SavingFleet):
                 self.restore(draw.choice(self.registries))
                 self.seen["restored"] += 1
             case "resume":
-                self.done(PauseFailover(False))
+                self.done(ResumeAfterRestore())
 
     def _bring_up(self, id):
         self.up(id)
@@ -172,7 +172,7 @@ class World(SavingFleet):
 
     def heal(self):
         self.place.is_away = self.place.has_no_room_to_delete = False
-        self.done(PauseFailover(False))
+        self.done(ResumeAfterRestore())
         for id in NODES:
             self._bring_up(id)
 

@@ -13,7 +13,7 @@ from volstore.registry.core.classes.commands import PutGuardedClass
 from volstore.registry.core.classes.rows import GuardedClass, Schedule
 from volstore.registry.core.facts.commands import SetFacts
 from volstore.registry.core.facts.values import facts_of
-from volstore.registry.core.failover.commands import PauseFailover
+from volstore.registry.core.failover.commands import ResumeAfterRestore
 from volstore.registry.core.lifecycle.actions import expanding
 from volstore.registry.core.lifecycle.commands import CancelVolumeOperation, CreateVolumes, DeleteVolume
 from volstore.registry.core.lifecycle.queue import operations
@@ -316,6 +316,6 @@ def test_a_temporary_volume_is_not_deleted_while_deletes_are_paused(fleet):
     fleet.fail(job.id, "FAILED_PRECONDITION")
     fleet.live()
     assert job.external_id in fleet.driver.disks
-    fleet.done(PauseFailover(False))
+    fleet.done(ResumeAfterRestore())
     fleet.live(360)
     assert job.external_id not in fleet.driver.disks

@@ -14,7 +14,7 @@ from volstore.registry.api.lifecycle.work import assigned
 from volstore.registry.core.classes.commands import PutClass
 from volstore.registry.core.classes.rows import VolumeClass
 from volstore.registry.core.facts.commands import SetFacts
-from volstore.registry.core.failover.commands import PauseFailover
+from volstore.registry.core.failover.commands import ResumeAfterRestore
 from volstore.registry.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.registry.core.restores import at_stake
 from volstore.registry.core.restores.commands import NoteRecovery
@@ -214,7 +214,7 @@ def test_a_restore_of_the_registry_keeps_the_list_and_pauses_pruning(fleet):
     assert made >= 6
     assert set(fleet.saved_contents()) == {"later"}
     assert [entry.kind for entry in at_stake.listed(fleet.state)] == ["backup"] * (made - 2)
-    fleet.done(PauseFailover(False))
+    fleet.done(ResumeAfterRestore())
     fleet.live(120)
     assert len(fleet.listed()) == 3
 

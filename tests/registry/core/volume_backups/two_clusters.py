@@ -2,7 +2,7 @@
 
 from tests.registry.core.volume_backups.saving_fleet import SavingFleet
 from volstore.protocol.backup_jobs import PASSWORD
-from volstore.registry.core.failover.commands import PauseFailover
+from volstore.registry.core.failover.commands import ResumeAfterRestore
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.volume_backups import commands
 from volstore.registry.core.volume_backups.commands import DeleteBackups
@@ -25,7 +25,7 @@ def beside(fleet, **more):
 
 
 def clean_up(fleet):
-    fleet.done(PauseFailover(False))
+    fleet.done(ResumeAfterRestore())
     fleet.done(commands.TuneBackups("default", MINUTE, MINUTE))
     fleet.live(400)
     for which in ({"only_earlier": True}, {"only_damaged": True}, {}):

@@ -49,7 +49,7 @@ def test_a_volume_in_use_stays_and_the_refusal_names_who_holds_it() -> None:
     assert machine.state.volume("default", "v") is not None
 
 
-@pytest.mark.parametrize("status", ["complete", "failed", "lost", None])
+@pytest.mark.parametrize("status", ["complete", "failed", None])
 def test_force_removes_a_volume_whose_claimants_are_terminal_or_vanished(status: str | None) -> None:
     machine = registered()
     machine.claim("v", claim("alloc1", mode=1))

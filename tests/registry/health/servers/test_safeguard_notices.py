@@ -8,7 +8,7 @@ from tests.registry.core.machine import Machine, volume
 from tests.registry.core.volume_backups.saving_fleet import SavingFleet
 from volstore.registry.core.attachments.commands import ReportAttachments
 from volstore.registry.core.facts.commands import SetFacts
-from volstore.registry.core.failover.commands import PauseFailover
+from volstore.registry.core.failover.commands import ResumeAfterRestore
 from volstore.registry.core.notify.commands import SetReceivers
 from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.standbys.commands import JoinQueue
@@ -55,7 +55,7 @@ def test_a_recovered_cluster_says_that_it_saves_no_backups_until_it_is_resumed()
     machine.done(NoteRecovery())
     assert "backups-paused" not in kinds(machine)
     assert "backups-paused" in kinds(machine, schedule=schedule)
-    machine.done(PauseFailover(False))
+    machine.done(ResumeAfterRestore())
     assert "backups-paused" not in kinds(machine, schedule=schedule)
 
 

@@ -6,7 +6,7 @@ volume up, and fail at once if it isn't. The rules needn't know the difference, 
 
 from volstore.protocol.refusals import FAILING_OVER, LEAVING, NOT_YET, TAKEN
 from volstore.registry.core.attachments.rows import DETACHING, Attachment, HostClaim
-from volstore.registry.core.claims.commands import ClaimVolume, check_use
+from volstore.registry.core.claims.commands import Claiming, check_use
 from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.failover.rules import is_automatic
 from volstore.registry.core.rules import Refusal
@@ -17,7 +17,7 @@ from volstore.registry.core.volumes.rows import Volume
 _ONE_WRITER = "multi-node-single-writer"
 
 
-def reason_of_conflict(state: State, claim: ClaimVolume, reason: str) -> str:
+def reason_of_conflict(state: State, claim: Claiming, reason: str) -> str:
     """Return the code (protocol/refusals.py) for a claim that the rules refused with the status 409 and the code
     `reason`."""
     if reason != TAKEN:
@@ -45,7 +45,7 @@ def _is_lost(state: State, attachment: Attachment) -> bool:
     return not attachment.fenced and (is_down or bool(state.failover.under_way(attachment.node_id)))
 
 
-def _is_leaving(state: State, attachment: Attachment, refused: ClaimVolume) -> bool:
+def _is_leaving(state: State, attachment: Attachment, refused: Claiming) -> bool:
     """Whether this attachment will get out of the refused claim's way without anybody's help."""
     if attachment.state == DETACHING:  # A controller detaches the disk, so it doesn't matter whether the node is down.
         return True

@@ -41,6 +41,7 @@ from volstore.registry.core.lifecycle.rows import VolumeSnapshot
 from volstore.registry.core.rules import operations_in, quoted
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Volume
+from volstore.registry.health.wording import with_resume_flag
 from volstore.registry.http import toolkit as http
 from volstore.registry.http.errors import ApiError
 
@@ -99,7 +100,7 @@ def _view(
         create_index=row.create_index,
         damaged=isinstance(row, DamagedVolume),
         destroy_time=row.destroy_date if row.destroy_at or destruction else 0,
-        error=row.error,
+        error=with_resume_flag(state, row.error),
         external_id=row.volume.external_id,
         id=row.volume.id,
         in_bin=row.in_bin,

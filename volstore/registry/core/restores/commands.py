@@ -2,14 +2,17 @@
 
 import contextlib
 
+from volstore.protocol.refusals import CHANGED
 from volstore.registry.core.acl.callers import Rights
 from volstore.registry.core.commands import Command, Declaration, management_only
 from volstore.registry.core.history.changes import REQUEST, RESTORED
 from volstore.registry.core.restores import recovery, restoring
+from volstore.registry.core.restores.preview_digest import digest_of
 from volstore.registry.core.restores.upload import Rebuilding
 from volstore.registry.core.rules import Refusal
 from volstore.registry.core.state import State
-from volstore.registry.core.store import snapshot
+from volstore.registry.core.store import levels, snapshot
+from volstore.registry.core.store.extras import Extras
 
 RESTORE_PIECE_BYTES = 128 * 1024
 """A backup goes through the log in pieces of this size. Applying one takes about 15 ms, because its rows are loaded at
@@ -120,7 +123,7 @@ class Restoring(Command, frozen=True):
     id: str
 
 
-class RestoreBackup(Restoring, frozen=True, tag="restore-declared"):
+class RestoringDeclared(Restoring, frozen=True):
     """Bring back what people had declared at the time of the backup, and leave alone what mirrors disks and machines
     (restoring.py). Failover and all unasked destruction then pause (pause.py).
 
@@ -132,6 +135,10 @@ class RestoreBackup(Restoring, frozen=True, tag="restore-declared"):
     keep_access: bool = False
     foreign: bool = False
     hosts_checked: bool = False
+
+
+class RestoreBackup(RestoringDeclared, frozen=True, tag="restore-declared"):
+    """Restore the backup, whatever has been declared meanwhile."""
 
 
 def uploaded(state: State, id: str) -> State | Refusal:
@@ -146,7 +153,7 @@ def uploaded(state: State, id: str) -> State | Refusal:
         return Refusal(400, f"validation: the backup can't be restored: {error}")
 
 
-def _restore(state: State, command: RestoreBackup) -> Refusal | None:
+def _restore(state: State, command: RestoringDeclared) -> Refusal | None:
     backup = uploaded(state, command.id)
     if isinstance(backup, Refusal):
         return backup
@@ -160,6 +167,34 @@ Declaration(
     RestoreBackup,
     apply=_restore,
     level=11,
+    may=management_only,
+    cause=RESTORED,
+    names=lambda command: [command.id],
+)
+
+
+class PreviewedExtras(Extras, frozen=True):
+    """No level has added a field yet."""
+
+
+class RestoreAsPreviewed(RestoringDeclared, frozen=True, tag="restore-as-previewed"):
+    """Restore the backup only if the state still has the `digest` of the restore's preview (preview_digest.py)."""
+
+    digest: str = ""
+    extras: PreviewedExtras = PreviewedExtras()
+
+
+def _restore_as_previewed(state: State, command: RestoreAsPreviewed) -> Refusal | None:
+    if digest_of(state, keep_access=command.keep_access) != command.digest:
+        text = "the registry has changed since the preview of the restore, so nothing was restored: begin again"
+        return Refusal(409, text, CHANGED)
+    return _restore(state, command)
+
+
+Declaration(
+    RestoreAsPreviewed,
+    apply=_restore_as_previewed,
+    level=levels.RESTORES_AS_PREVIEWED,
     may=management_only,
     cause=RESTORED,
     names=lambda command: [command.id],

@@ -12,12 +12,13 @@ the claims of a scheduler or of a program, so their claims are refused during th
 
 from volstore.protocol.backup_jobs import PRUNE
 from volstore.registry.core.lifecycle.rows import CLEAN_UP, DELETE, DELETE_SNAPSHOT, VolumeOperation
-from volstore.registry.core.restores.rows import CopysPause, RestorePause
+from volstore.registry.core.restores.rows import CopysPause, ExtendedPause, PauseExtras, RestorePause
 from volstore.registry.core.state import State
 from volstore.registry.core.store import levels
 
 RESTORED, RECOVERED = "a backup was restored", "the cluster was recovered"
 WAITS = "it waits for volstore operator failover resume"
+_LEVEL_OF_SECOND_RELEASE = 9
 
 
 def begin(state: State, why: str, *, is_copy: bool = False) -> None:
@@ -26,6 +27,21 @@ def begin(state: State, why: str, *, is_copy: bool = False) -> None:
         state.restore_pauses.put(CopysPause(state.index, why, is_copy=True))
     else:
         state.restore_pauses.put(RestorePause(state.index, why))
+
+
+def note_backups_level(state: State, level: int) -> None:
+    """Remember it if the pause follows the restore of another cluster's backup of release 0.1."""
+    row = state.restore_pauses.get("")
+    if isinstance(row, CopysPause) and level < _LEVEL_OF_SECOND_RELEASE and state.has(levels.MANAGERS_VOUCH_ON_PURPOSE):
+        state.restore_pauses.put(ExtendedPause(row.index, row.why, True, PauseExtras(of_first_release=True)))
+
+
+def trusts_managers(state: State, allocated_at: int) -> bool:
+    """Whether a management token's ordinary claim is granted for an allocation that was created at this index. That
+    holds only for the allocations in a backup of release 0.1. What a release has stored must give the same answers
+    after a restore, and the recorded answers of that release include such claims."""
+    row = state.restore_pauses.get("")
+    return isinstance(row, ExtendedPause) and row.extras.of_first_release and allocated_at <= row.index
 
 
 def only_reads(state: State) -> bool:

@@ -127,7 +127,8 @@ def restore(state: State, backup: State, *, keep_access: bool, foreign: bool, ho
     """The arguments are those of RestoreBackup. If the cluster becomes the backup, that is `state.successor`."""
     news, protected = is_news(state, backup, foreign=foreign), safeguards.protected_volumes(state)
     access = None if keep_access else restored_access(state, backup, foreign=foreign)
-    ancestors = recovery.ancestors_of(backup) if news else []
+    ancestors, level = recovery.ancestors_of(backup) if news else [], backup.level
+    is_first = not pause.only_reads(state)
     if _becomes_the_backup(state, backup, news=news):
         after = backup
         _become(state, backup, access, foreign=foreign, hosts_checked=hosts_checked)
@@ -140,6 +141,8 @@ def restore(state: State, backup: State, *, keep_access: bool, foreign: bool, ho
     if state.has(levels.RESTORES_LEAVE_MACHINES) or after is state or knows_the_world(after):
         recovery.note_ancestors(after, ancestors)
         _pause(after, is_copy=news)
+        if is_first:  # An old backup must not loosen the pause that a newer one has begun.
+            pause.note_backups_level(after, level)
 
 
 def _change_in_place(

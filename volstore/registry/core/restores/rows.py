@@ -1,5 +1,8 @@
 """The rows that a restore or a recovery leaves behind."""
 
+from typing import Annotated
+
+from volstore.registry.core.store.extras import Extras, Since
 from volstore.registry.core.store.frozen import Frozen
 
 
@@ -16,6 +19,17 @@ class CopysPause(RestorePause, frozen=True):
     may still run. `is_copy` is always true, because the forms of a row differ by their number of fields."""
 
     is_copy: bool
+
+
+class PauseExtras(Extras, frozen=True):
+    of_first_release: Annotated[bool, Since(16)] = False
+    """The restored backup is one of release 0.1 (`pause.trusts_managers`)."""
+
+
+class ExtendedPause(CopysPause, frozen=True):
+    """The last form of a pause's row. A stored row has this type only while a field of its extras is set."""
+
+    extras: PauseExtras
 
 
 class Ancestor(Frozen, frozen=True):

@@ -5,6 +5,7 @@ from volstore.registry.core.restores import pause
 from volstore.registry.core.restores.at_stake import held_operations
 from volstore.registry.core.schedules.rows import OFF
 from volstore.registry.core.state import State
+from volstore.registry.health.wording import with_resume_flag
 
 
 def problem(state: State) -> str:
@@ -15,7 +16,8 @@ def problem(state: State) -> str:
         return ""
     return (
         f"{why}, so no snapshot is pruned, nor any backup, the bin doesn't expire and no clean-up runs: volstore "
-        "operator failover status lists what would be destroyed, and volstore operator failover resume ends the pause"
+        "operator failover status lists what would be destroyed, and volstore operator failover resume "
+        "--after-restore ends the pause"
     )
 
 
@@ -28,4 +30,4 @@ def refused_claims(state: State) -> str:
         or any(state.attachments.host(node.id) is None for node in state.nodes())
         or any(not has_node_agent(state, plugin.id) for plugin in state.plugins())
     )
-    return why if has_other_callers else ""
+    return with_resume_flag(state, why) if has_other_callers else ""

@@ -11,6 +11,7 @@ from volstore.registry.core.volumes.rows import Volume
 from volstore.registry.health.census import Sorting
 from volstore.registry.health.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
 from volstore.registry.health.servers.status import ServerStatus
+from volstore.registry.health.wording import with_resume_flag
 
 NO_REGISTRY_BACKUP = declare(
     "no-registry-backup",
@@ -61,7 +62,7 @@ _UNSAVED = Sorting(
 def withheld(state: State, servers: Sequence[ServerStatus]) -> Iterator[Problem]:
     """Yield the reasons for which the cluster makes no backups. The leader itself reports a place that it refuses."""
     has_places = state.volume_backups.targets.rows or any(server.schedule for server in servers)
-    if has_places and (why := pause.why_no_backups(state)):
+    if has_places and (why := with_resume_flag(state, pause.why_no_backups(state))):
         yield Problem(BACKUPS_PAUSED, why)
     if names := sorted(server.name for server in servers if server.data_key and not server.backup_key):
         text = f"no registry backup is made by {', '.join(names)}: the data is encrypted, and a backup wouldn't be"

@@ -20,7 +20,7 @@ from volstore.registry.health.restores.paused import problem, refused_claims
 from volstore.registry.health.services import brakes
 from volstore.registry.health.services.brakes import counted_hosts, too_many_silent
 from volstore.registry.health.services.fence_devices import device_problem
-from volstore.registry.health.wording import for_people, power_off_advice
+from volstore.registry.health.wording import for_people, power_off_advice, with_resume_flag
 
 FAILOVER_PAUSED = declare(
     "failover-paused", PROBLEM, "Automatic failover is paused, or claims are refused after a restore.", IN_TEXT
@@ -37,7 +37,9 @@ def of_failover(state: State) -> Iterator[Problem]:
     if why := refused_claims(state):
         yield Problem(FAILOVER_PAUSED, why)
     elif (state.failover.devices or state.replicas) and (why := paused(state)):
-        yield Problem(FAILOVER_PAUSED, f"failover is paused ({why}): volstore operator failover resume")
+        yield Problem(
+            FAILOVER_PAUSED, with_resume_flag(state, f"failover is paused ({why}): volstore operator failover resume")
+        )
     if text := problem(state):
         yield Problem(DELETES_PAUSED, text)
     for id in counted_hosts(state):

@@ -37,6 +37,9 @@ def further_advice(state: State, refused: Command, limit: int) -> str:
                 "with volstore volume bin forget ID"
             )
             if why := pause.reason(state):
-                advice += f". None of them is forgotten unasked before volstore operator failover resume, as {why}"
+                advice += (
+                    ". None of them is forgotten unasked before volstore operator failover resume --after-restore, "
+                    f"as {why}"
+                )
             return advice
     return ""

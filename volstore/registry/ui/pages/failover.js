@@ -106,7 +106,7 @@ const SECOND_WRITER =
 /** @param {PausedDeletes} deletes */
 const resume = (deletes) =>
   confirm({
-    title: 'Resume failover?',
+    title: deletes.Reason ? 'End the pause after the restore, and resume failover?' : 'Resume failover?',
     consequence: [
       'A host that is down now, and has an automatic volume with a standby, is powered off at once.',
       ...(deletes.Claims ? [SECOND_WRITER] : []),
@@ -114,7 +114,12 @@ const resume = (deletes) =>
     ],
     does: 'Resume',
     about: { Digest: deletes.Digest },
-    act: (_, write) => write('operator/failover', { method: 'PUT', body: { Paused: false } }),
+    act: (_, write) =>
+      write('operator/failover', {
+        method: 'PUT',
+        body: { Paused: false },
+        query: deletes.Reason ? { after_restore: true } : {},
+      }),
   })
 
 /** @param {FenceDevice} device @returns {State} */
