@@ -93,7 +93,7 @@ def test_the_page_leads_to_a_registry_with_a_proxy_backups_and_a_drill(lab):
 
     assert "1 of the voters may fail" in printed
     for host in hosts:
-        assert host.sh("ls /var/lib/volstore-backups").endswith(".snap\n")
+        assert "volstore-backup.timer" in host.sh("systemctl list-timers")
     (result,) = (json.loads(path.read_text()) for path in lab.directory.glob("registry/volstore-drills/*/result.json"))
     excused = () if os.environ.get("QUIET_MACHINE") else _TIMED
     assert [check for check in result["checks"] if not (check["passed"] or check["name"].startswith(excused))] == []

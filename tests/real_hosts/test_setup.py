@@ -64,8 +64,8 @@ def test_four_commands_lead_to_a_container_with_a_volume(lab):
 
     # The timer's unit needs no settings, whether the package or setup has installed it.
     for server in (s1, s3):
-        server.sh("systemctl enable --now volstore-backup.timer; systemctl start volstore-backup")
-        assert "Sealed" in typed(server, "volstore operator backup inspect $(ls /var/lib/volstore-backups/* | head -1)")
+        server.sh("systemctl is-active volstore-backup.timer && systemctl start volstore-backup")
+        assert "Sealed" in typed(server, "volstore operator backup inspect $(ls /var/lib/volstore-backups/* | tail -1)")
 
     # A server renews its certificate inside its sandbox.
     before = s3.sh("cat /var/lib/volstore/tls/server.pem")

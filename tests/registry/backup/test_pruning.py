@@ -120,3 +120,16 @@ def test_archived_backups_go_by_their_dates_unless_they_may_be_another_clusters(
     if is_shared:
         save(there, 9, cluster="another")
     assert pruned(there) == ([] if is_shared else [old])
+
+
+def test_hourly_pruning_with_thinning_leaves_a_day_of_hours_and_two_weeks_of_days(tmp_path) -> None:
+    there = destination_at(str(tmp_path))
+    for hour in range(16 * 24):
+        save(there, hour / 24)
+        if hour % 7 == 0 or hour == 16 * 24 - 1:
+            list(prune(there, survey(there, NOW), 14 * DAY, thin=True))
+    dates = [one.date for one in there.kept()]
+    hourly, daily = dates[:25], dates[25:]
+    assert hourly[0] - hourly[-1] == pytest.approx(DAY, abs=1)
+    assert len({date // DAY for date in daily}) == len(daily) in (13, 14)
+    assert dates[0] - daily[-1] > 13 * DAY

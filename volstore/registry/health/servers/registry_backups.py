@@ -17,8 +17,8 @@ NO_REGISTRY_BACKUP = declare(
     "no-registry-backup",
     NOTICE,
     "A volume has no backups of its own, and the servers know of no registry backup.",
-    "Save the registry, with the setting backup_to or with the unit volstore-backup.timer. If node agents mount your "
-    "volumes, you can back each volume up instead.",
+    "A server from `volstore setup server` saves its first backup within ten minutes of its start; otherwise see "
+    "`journalctl -u volstore-backup`. Give other servers the setting backup_to.",
 )
 NEEDS_KEY = declare(
     "registry-backup-needs-key",
