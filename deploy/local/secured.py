@@ -4,7 +4,6 @@ Each "machine" is a directory. The node is left out without root.
 """
 
 import os
-import re
 import shlex
 import subprocess
 import sys
@@ -62,7 +61,7 @@ def _set_up(folder: Path, port: int | None) -> None:
     earlier = [number for number in (1, 2) if (folder / SERVERS[number] / "volstore.toml").exists()]
     starting = [subprocess.Popen([*_VOLSTORE, "setup", *server(n)], stdout=subprocess.DEVNULL) for n in earlier]
     try:
-        tokens = dict(re.findall(r"setup (server|node) --join -.*\n.*: (\S+)", _setup(*server(0))))
+        _setup(*server(0))
         for process in starting:
             if process.wait():
                 raise subprocess.CalledProcessError(process.returncode, process.args)
@@ -72,23 +71,38 @@ def _set_up(folder: Path, port: int | None) -> None:
             process.wait()
     for number in (1, 2):
         if number not in earlier:
-            _setup(*server(number), "--join", "-", stdin=tokens["server"])
+            _setup(*server(number), "--join", "-", stdin=_token(folder, "server"))
     if os.geteuid() == 0:
         _setup(
-            "node", "--name", NODE, "--dir", str(folder / NODE), "--join", "-", "--plugin", "dir", stdin=tokens["node"]
+            "node",
+            "--name",
+            NODE,
+            "--dir",
+            str(folder / NODE),
+            "--join",
+            "-",
+            "--plugin",
+            "dir",
+            stdin=_token(folder, "node"),
         )
     else:
         print("\nA node needs root, so there is none")
 
 
-def _setup(*arguments: str, stdin: str = "") -> str:
+def _token(folder: Path, role: str) -> str:
+    variables = {name: value for name, value in os.environ.items() if not name.startswith(("VOLSTORE_", "NOMAD_"))}
+    variables["XDG_CONFIG_HOME"] = str(folder / SERVERS[0])
+    command = [*_VOLSTORE, "setup", "token", "create", "--role", role, "--ttl", "10m"]
+    return subprocess.check_output(command, env=variables, text=True)
+
+
+def _setup(*arguments: str, stdin: str = "") -> None:
     print(f"\n$ volstore setup {shlex.join(arguments)}", flush=True)
     done = subprocess.run(
         [*_VOLSTORE, "setup", *arguments], input=stdin, stdout=subprocess.PIPE, text=True, check=False
     )
     print(done.stdout, end="", flush=True)
     done.check_returncode()
-    return done.stdout
 
 
 def _greet(folder: Path) -> None:

@@ -13,7 +13,7 @@ import subprocess
 import sys
 from functools import partial
 
-from tests.invitations import with_tokens
+from tests.invitations import on_a_terminal, with_tokens
 from tests.machines import package
 from tests.machines.lab import HUB, at_once
 from tests.machines.replicas import Replicas
@@ -125,6 +125,8 @@ class ThreeHosts:
         """Like an owner, this keeps the token and the password that a command prints."""
         for word, ours in {**self.words, "50GiB": self.hosts[name].pool.option}.items():
             command = command.replace(word, ours)
+        if command.startswith("volstore setup server") and "--join" not in command:
+            command = on_a_terminal(command + "\n")  # A comment may follow the command.
         with self.tools.explaining():
             printed = self.hosts[name].sh(f"cd /root; {command}", timeout=400 * self.lab.clock.slowdown)
         if "--join" not in command and (token := re.search(r"setup server --join (\S+)", with_tokens(printed))):

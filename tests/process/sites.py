@@ -4,7 +4,7 @@ import io
 import os
 import signal
 import uuid
-from contextlib import contextmanager, redirect_stderr, redirect_stdout, suppress
+from contextlib import contextmanager, nullcontext, redirect_stderr, redirect_stdout, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from unittest import mock
@@ -27,12 +27,15 @@ class Site:
     def __init__(self, folder, variables):
         self.folder, self.variables, self.ports, self.mounts = folder, {**_PATIENT, **variables}, {}, []
 
-    def run(self, *arguments, on="s1"):
-        """The exit code, and all that was printed."""
+    def run(self, *arguments, on="s1", is_read=True):
+        """The exit code, and all that was printed. `is_read` lets setup take its output for a terminal."""
         said = io.StringIO()
         clean = {name: value for name, value in os.environ.items() if not name.startswith(("VOLSTORE_", "NOMAD_"))}
         variables = {**clean, **self.variables, "XDG_CONFIG_HOME": str(self.folder / on)}
-        with mock.patch.dict(os.environ, variables, clear=True), redirect_stdout(said), redirect_stderr(said):
+        reader = (
+            mock.patch("volstore.setup.server._is_read_by_a_person", return_value=True) if is_read else nullcontext()
+        )
+        with reader, mock.patch.dict(os.environ, variables, clear=True), redirect_stdout(said), redirect_stderr(said):
             code = main([str(one) for one in arguments])
         return code, said.getvalue()
 

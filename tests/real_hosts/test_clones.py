@@ -3,7 +3,7 @@
 import re
 import subprocess
 
-from tests.invitations import with_tokens
+from tests.invitations import on_a_terminal, with_tokens
 from tests.real_hosts.helpers import typed
 from tests.real_hosts.host import Host
 from tests.real_hosts.lab import until
@@ -29,7 +29,9 @@ def test_a_clone_mounts_nothing_and_leaves_without_its_host(lab):
     s1, h1 = hosts = [lab.host(name, wait=False) for name in ("s1", "h1")]
     for host in hosts:
         host.wait_for_boot()
-    as_node = re.search(r"volstore setup node --join \S+", with_tokens(typed(s1, "volstore setup server")))[0]
+    as_node = re.search(
+        r"volstore setup node --join \S+", with_tokens(typed(s1, on_a_terminal("volstore setup server")))
+    )[0]
     typed(h1, f"{as_node} --plugin dir")
     typed(s1, """echo 'class "default" { plugin_id = "dir" }' | volstore class apply -""")
     h1.write("/etc/fstab", "db /srv/db volstore _netdev,nofail 0 0\n")

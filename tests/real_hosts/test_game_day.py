@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from tests.drill.test_guide import section
-from tests.invitations import with_tokens
+from tests.invitations import on_a_terminal, with_tokens
 from tests.real_hosts.helpers import typed
 from tests.real_hosts.lab import until
 from volstore.drill.game_day.run import DRILLS
@@ -32,7 +32,9 @@ def _three_servers(lab):
     hosts = [lab.host(name, wait=False) for name in ("s1", "s2", "s3")]
     for host in hosts:
         host.wait_for_boot()
-    join = re.search(r"volstore setup server --join \S+", with_tokens(typed(hosts[0], "volstore setup server")))[0]
+    join = re.search(
+        r"volstore setup server --join \S+", with_tokens(typed(hosts[0], on_a_terminal("volstore setup server")))
+    )[0]
     for host in hosts[1:]:
         typed(host, join)
     _stand_in_for_ssh(lab.directory, hosts)

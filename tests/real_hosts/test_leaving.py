@@ -4,7 +4,7 @@ import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.invitations import with_tokens
+from tests.invitations import on_a_terminal, with_tokens
 from tests.real_hosts.helpers import as_after_pip, typed
 from tests.real_hosts.host import CHECKOUT
 from tests.real_hosts.lab import until
@@ -113,7 +113,9 @@ def test_every_server_is_replaced_and_removed_hosts_are_as_before(lab):
     assert state_of(h1) == before[h1]
 
     # The same machine starts over, as a cluster of its own.
-    as_node = re.search(r"volstore setup node --join \S+", with_tokens(typed(h1, "volstore setup server")))[0]
+    as_node = re.search(
+        r"volstore setup node --join \S+", with_tokens(typed(h1, on_a_terminal("volstore setup server")))
+    )[0]
     typed(h1, f"{as_node} --plugin dir; volstore volume status; volstore setup remove --yes")
     h1.sh("rm -rf /var/lib/volstore/volumes")
     assert state_of(h1) == before[h1]

@@ -2,7 +2,7 @@
 
 import re
 
-from tests.invitations import with_tokens
+from tests.invitations import on_a_terminal, with_tokens
 from tests.real_hosts.helpers import typed
 from tests.real_hosts.lab import until
 
@@ -17,7 +17,9 @@ def test_a_node_becomes_the_server_of_a_new_cluster_and_all_mounts_stay(lab):
     lost, a, b = hosts = [lab.host(name, wait=False) for name in ("lost", "a", "b")]
     for host in hosts:
         host.wait_for_boot()
-    joining = re.search(r"volstore setup node --join \S+", with_tokens(typed(lost, "volstore setup server")))[0]
+    joining = re.search(
+        r"volstore setup node --join \S+", with_tokens(typed(lost, on_a_terminal("volstore setup server")))
+    )[0]
     for host in hosts:
         typed(host, f"{joining} --plugin dir")
     typed(lost, _CLASS)

@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from tests.invitations import with_tokens
+from tests.invitations import on_a_terminal, with_tokens
 from tests.pasted import agreed
 from tests.real_hosts.helpers import typed
 from tests.real_hosts.host import Host
@@ -44,9 +44,9 @@ def is_healthy(host):
 def hosts(lab):
     """The service runs on a, and waits on b."""
     a, b, c = (lab.host(name) for name in "abc")
-    joining = re.search(r"volstore setup server --join .*", with_tokens(typed(a, f"volstore setup server {STORAGE}")))[
-        0
-    ]
+    joining = re.search(
+        r"volstore setup server --join .*", with_tokens(typed(a, on_a_terminal(f"volstore setup server {STORAGE}")))
+    )[0]
     for host in (b, c):
         typed(host, joining)
     typed(a, f"volstore mount --class shared db /mnt; echo rows > /mnt/file; volstore unmount db; {INSTALL}")

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.invitations import with_tokens
+from tests.invitations import on_a_terminal, with_tokens
 from tests.real_hosts.helpers import typed
 from tests.real_hosts.host import CHECKOUT, PYTHON_NAME
 from tests.real_hosts.lab import until
@@ -49,7 +49,7 @@ def test_an_upgrade_restarts_all_but_the_service_and_no_server_that_the_majority
         host.sh("rm -f /usr/sbin/policy-rc.d")
         install(host)
     joining = re.search(
-        r"volstore setup server --join .*", with_tokens(typed(a, "volstore setup server --plugin dir"))
+        r"volstore setup server --join .*", with_tokens(typed(a, on_a_terminal("volstore setup server --plugin dir")))
     )[0]
     for host in (b, c):
         typed(host, joining)
@@ -111,7 +111,8 @@ def test_a_package_is_refused_until_the_host_has_a_python_that_the_units_can_run
 def test_the_units_start_again_after_a_removal_and_only_a_purge_disables_them(lab):
     install(host := lab.host("a"))
     joining = re.search(
-        r"volstore setup node --join \S+", with_tokens(typed(host, f"volstore setup server --host {host.address}"))
+        r"volstore setup node --join \S+",
+        with_tokens(typed(host, on_a_terminal(f"volstore setup server --host {host.address}"))),
     )
     typed(host, f"{joining[0]} --plugin dir")
 

@@ -3,7 +3,7 @@
 import re
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.invitations import with_tokens
+from tests.invitations import on_a_terminal, with_tokens
 from tests.real_hosts.helpers import as_after_pip, typed
 from tests.real_hosts.lab import until
 
@@ -22,7 +22,7 @@ def test_four_commands_lead_to_a_container_with_a_volume(lab):
     s3.sh("chmod -R a+rX /root/venv")
     assert s3.run("ls /etc/volstore || id volstore").returncode != 0
     as_server, as_node = re.findall(
-        r"^  (volstore setup \w+ --join \S+)", with_tokens(typed(s1, "volstore setup server")), re.M
+        r"^  (volstore setup \w+ --join \S+)", with_tokens(typed(s1, on_a_terminal("volstore setup server"))), re.M
     )
     with ThreadPoolExecutor() as pool:
         docker = pool.submit(h1.engine, "docker")

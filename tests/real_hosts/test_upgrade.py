@@ -5,7 +5,7 @@ import shutil
 import subprocess
 import sys
 
-from tests.invitations import with_tokens
+from tests.invitations import on_a_terminal, with_tokens
 from tests.process.builds import PREVIOUS_RELEASE
 from tests.real_hosts.helpers import typed
 from tests.real_hosts.host import CHECKOUT
@@ -46,7 +46,9 @@ def test_an_install_by_pip_is_upgraded_while_a_volume_is_in_use(lab, tmp_path):
     without_volstore(host)
     host.sh(f"{_WITHOUT_INDEX}; /opt/volstore/bin/pip install .")
     old_version = host.sh("volstore version")
-    as_node = re.search(r"volstore setup node --join \S+", with_tokens(typed(host, "volstore setup server")))[0]
+    as_node = re.search(
+        r"volstore setup node --join \S+", with_tokens(typed(host, on_a_terminal("volstore setup server")))
+    )[0]
     typed(host, f"{as_node} --plugin dir")
     typed(host, """echo 'class "default" { plugin_id = "dir" }' | volstore class apply -""")
     typed(host, "volstore volume create --class default db; volstore mount db /srv/db")

@@ -37,6 +37,14 @@ def site():
         yield site
 
 
+def test_setup_makes_no_join_token_for_a_pipe():
+    with a_site() as site:
+        for _ in range(2):
+            code, said = site.run(*site.server("s1"), is_read=False)
+            assert (code, "paste this token" in said, "setup token create" in said) == (0, False, True), said
+        assert [token["Name"] for token in site.client().get("/v1/acl/tokens")] == ["server s1"]
+
+
 def test_a_repeat_and_a_dry_run_change_no_file(site):
     before = site.files("s1")
     assert {path.stat().st_mode & 0o777 for path in before} == {0o600}

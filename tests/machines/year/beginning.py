@@ -12,7 +12,7 @@ import time
 from functools import partial
 from pathlib import Path
 
-from tests.invitations import with_tokens
+from tests.invitations import on_a_terminal, with_tokens
 from tests.machines import ledger, package, pools, program, replicas, three_hosts
 from tests.machines.cache import cached
 from tests.machines.disks import USUAL
@@ -97,7 +97,10 @@ def _make_cluster(a, b, c):
         host.sh(f"volstore setup node --join {tokens['node']} {storage_of(host)}")
 
     tokens = dict(
-        re.findall(r"setup (server|node) --join (\S+)", with_tokens(a.sh(f"volstore setup server --host {a.address}")))
+        re.findall(
+            r"setup (server|node) --join (\S+)",
+            with_tokens(a.sh(on_a_terminal(f"volstore setup server --host {a.address}"))),
+        )
     )
     for host in (b, c):
         host.sh(f"volstore setup server --join {tokens['server']}")
