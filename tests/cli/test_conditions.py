@@ -6,7 +6,7 @@ from tests.cli.volumes.conftest import cluster, run
 from tests.registry.http.conftest import quiet_log
 from volstore.cli import backups, main
 from volstore.cli.volumes import kept
-from volstore.client import HttpError, SyncClient
+from volstore.client import SyncClient
 from volstore.registry.core.restores import at_stake
 from volstore.terminal import questions
 
@@ -31,18 +31,18 @@ def meanwhile(monkeypatch):
     return plan
 
 
-@pytest.fixture(params=["upgraded", "of the last release"])
+@pytest.fixture(params=["volstore", "Nomad"])
 def server(request, monkeypatch):
-    """A server of the last release refuses the parameter `if`, as tests/releases/test_side_by_side.py shows."""
+    """Nomad would ignore the parameter `if`, so the command line must compare by itself."""
     ask = SyncClient.ask
 
-    def refusing(self, method, path, parameters, *more, **options):
-        if "if" in parameters:
-            raise HttpError(400, 'validation: the query parameter "if" means nothing here')
-        return ask(self, method, path, parameters, *more, **options)
+    def ignoring(self, method, path, parameters, *more, **options):
+        others = {name: value for name, value in parameters.items() if name != "if"}
+        return ask(self, method, path, others, *more, **options)
 
-    if request.param != "upgraded":
-        monkeypatch.setattr(SyncClient, "ask", refusing)
+    if request.param == "Nomad":
+        monkeypatch.setattr(SyncClient, "ask", ignoring)
+        monkeypatch.setattr(SyncClient, "of_volstore", False)
 
 
 def take_the_bin():

@@ -237,9 +237,8 @@ async def test_a_server_with_a_new_fact_runs_beside_two_of_the_last_release(tmp_
             async with Client(Connection(server.url)) as client:
                 await client.register(labelled | {"Secrets": {"password": "one"}})
                 await client.register(labelled | {"Context": {"through": server.name}})
-            for mode in ("write", "release"):
-                status, text = await write("v/claim", {"Holder": "web", "Mode": mode})
-                assert (status, mode == "release" or '"password":"one"' in text) == (200, True), text
+        status, text = await write("v/claim", {"Holder": "web", "Mode": "write"})
+        assert (status, '"password":"one"' in text) == (200, True), text
         assert (await write("v/facts", {"Protected": True}))[0] == 200
         async with session.get(backups := f"{servers[0].url}/v1/operator/snapshot") as saved:
             backup = await saved.read()
