@@ -113,3 +113,21 @@ async def test_a_restore_needs_the_rights_to_register_and_to_use_the_secrets(tmp
             assert [await restore("plain", token) for token in (reader, writer)] == [403, 200]
             assert [await restore("db", token) for token in (reader, writer, user)] == [403, 403, 200]
             assert [await restore("old", token, "team") for token in (user, "")] == [403, 200]
+
+
+async def test_a_restore_gives_a_disk_no_second_id(tmp_path: Path) -> None:
+    with agents(tmp_path, 1) as (node,):
+        node.start()
+        async with aiohttp.ClientSession() as session:
+            await leader(session, [node])
+            await add_plugin(session, node.url)
+            api = Api(session, node.url)
+            await api.register("r1", ExternalID="disk")
+            await api.done("DELETE", "volume/csi/r1")
+            await api.done("PUT", "volume/csi/r1/restore?new_id=r1-old")
+            status, text = await api.ask("PUT", "volume/csi/r1/restore")
+            assert (status, "registered as volume r1-old" in text) == (409, True)
+            await api.done("DELETE", "volume/csi/r1-old")
+            status, text = await api.ask("PUT", "volume/csi/r1/restore")
+            assert (status, "volume restore --as=r1 --disk=disk -- r1-old" in text) == (409, True)
+            await api.done("PUT", "volume/csi/r1-old/restore?new_id=r1&external_id=disk")

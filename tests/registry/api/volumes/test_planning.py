@@ -103,16 +103,13 @@ async def test_a_token_that_may_mount_learns_what_differs(api):
 
 @pytest.mark.parametrize("policy", [READS, WRITES])
 @pytest.mark.parametrize("is_used", [False, True])
-@pytest.mark.parametrize("flags", [("password=right", "password=wrong"), ("ro", "rw")])
-async def test_other_tokens_get_the_same_plan_for_every_guess(api, policy, is_used, flags):
-    token = client(api, 1, policy)
-    await register(api, MANAGEMENT, hidden(flag=flags[0]))
+async def test_other_tokens_get_the_same_plan_for_every_guess(api, policy, is_used):
+    token, flags = client(api, 1, policy), ("password=right", "password=wrong", "ro")
     if is_used:
         claim(api)
-    for secrets in (("right", "wrong"), (None,)):
-        found = [await plan(api, token, hidden(secret, flag)) for secret in secrets for flag in flags]
-        assert all(other == found[0] for other in found)
-        assert set(found[0][0]["Hidden"].values()) == {"unknown"}
+    found = [await plan(api, token, hidden(secret, flag)) for secret in ("right", "wrong", None) for flag in flags]
+    assert all(other == found[0] for other in found)
+    assert (found[0][0]["Status"], found[0][0]["Action"], found[0][0]["Hidden"]) == (403, "unknown", {})
 
 
 @pytest.mark.parametrize("path", ["volumes", "volume/csi/v/create"])
@@ -125,12 +122,8 @@ async def test_a_register_does_not_confirm_a_guessed_password(api, path, secret,
         body = {"Volumes": [hidden(secret, flag)]}
         assert (await api.do("PUT", f"/v1/{path}", json=body, **with_token(writer)))[0] == 403
         assert (await plan(api, writer, hidden(secret, flag)))[0]["Status"] == 403
-    assert (await register(api, writer, hidden(secret, "[REDACTED]")))[0] == 200
+    assert (await register(api, writer, hidden(None, "[REDACTED]")))[0] == 200
     assert (await register(api, client(api, 2, MOUNTS), hidden(secret)))[0] == 200
-
-
-async def test_a_token_that_may_not_mount_can_still_replace_everything_hidden(api):
-    assert (await register(api, client(api, 1, WRITES), hidden("new", "password=new")))[0] == 200
 
 
 async def test_an_empty_context_removes_only_on_request(api):

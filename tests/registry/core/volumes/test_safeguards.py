@@ -148,8 +148,6 @@ MOVED = {"context": {"server": "elsewhere"}}
         (PASSWORD, {"parameters": {"source": "elsewhere"}}, 403),
         (SECRET | {"parameters": {"source": "here"}}, {"parameters": {"source": "here"}}, 200),
         (SECRET, {}, 200),
-        (SECRET, MOVED | {"secrets": {"key": "own"}}, 200),
-        (PASSWORD, MOVED | {"mount_options": MountOptions()}, 200),
         ({"mount_options": MountOptions("ext4", ("noatime",))}, MOVED, 200),
     ],
 )
@@ -157,6 +155,23 @@ def test_sending_kept_secrets_elsewhere_needs_the_right_to_mount(stored, given, 
     change = RegisterVolumes((volume(**given),))
     assert status_with(site(**stored), change, default=WRITES) == status
     assert status_with(site(**stored), change, default=MOUNTS) == 200
+
+
+@pytest.mark.parametrize(("level", "status"), [(15, 200), (LEVEL, 403)])
+@pytest.mark.parametrize(
+    ("stored", "given"), [(SECRET, {"secrets": {"key": "own"}}), (PASSWORD, {"mount_options": MountOptions()})]
+)
+def test_replacing_secrets_needs_the_right_to_mount(stored, given, level, status):
+    change = RegisterVolumes((volume(**MOVED, **given),))
+    assert status_with(site(level, **stored), change, default=WRITES) == status
+    assert status_with(site(level, **stored), change, default=MOUNTS) == 200
+
+
+@pytest.mark.parametrize(("level", "status"), [(15, 200), (LEVEL, 409)])
+def test_a_register_must_speak_of_the_secrets_of_a_kept_volume(level, status):
+    machine = site(level, **SECRET, external_id="disk")
+    machine.done(DeregisterVolume(*KEY))
+    assert status_with(machine, RegisterVolumes((volume(external_id="disk"),)), default=MOUNTS) == status
 
 
 @AT_BOTH_LEVELS

@@ -22,7 +22,7 @@ from volstore.registry.core.facts.commands import RegisterWithFacts
 from volstore.registry.core.facts.values import advice, own_facts
 from volstore.registry.core.history.changes import BINNED, DELETED
 from volstore.registry.core.history.table import RESTORES
-from volstore.registry.core.kept.commands import RestoreVolume, has_secrets, meant_by
+from volstore.registry.core.kept.commands import RestoreVolume, has_secrets, meant_by, taker
 from volstore.registry.core.kept.rows import DamagedVolume, KeptVolume
 from volstore.registry.core.rules import Refusal
 from volstore.registry.core.state import State
@@ -187,6 +187,7 @@ async def _from_the_log(
         facts[labels.FACT] = labels.as_text(row.meta)
     register = replace(_registering(row), failover={key: failover} if failover else {})
     await _ask_for_the_disk(call, register)
+    _refuse_a_second_id(call.service.registry.state, row)
     try:
         done = await http.commit(_with_its_key(call), RegisterWithFacts(register, {key: facts}) if facts else register)
     except http.Refused as refused:
@@ -194,6 +195,21 @@ async def _from_the_log(
             raise _exists(asked.id) from None
         raise
     return RestoredVolumeView(index, asked.id, done.index, asked.namespace)
+
+
+def _refuse_a_second_id(state: State, row: Volume) -> None:
+    """Raise ApiError if the volume's disk has gone on under another ID, which is registered, kept or in the bin."""
+    if not row.external_id or state.volume(row.namespace, row.id) is not None:
+        return
+    if (other := taker(state, row)) is not None:
+        which = f"volume {other.id}" if other.namespace == row.namespace else "a volume of another namespace"
+        raise ApiError(
+            409, f"the disk of volume {row.id} is registered as {which} now, and a restore adds no second ID"
+        )
+    for kept in state.kept.on_disk(row.plugin_id, row.external_id):
+        if kept.namespace == row.namespace and kept.volume.id != row.id:
+            restore = advice("volume restore", kept.volume, **{"as": row.id, "disk": row.external_id})
+            raise ApiError(409, f"the disk of volume {row.id} was last that of volume {kept.volume.id}: run {restore}")
 
 
 def _deleted(id: str) -> ApiError:
