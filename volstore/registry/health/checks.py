@@ -13,6 +13,7 @@ from volstore.registry.health.backups import problems as backups
 from volstore.registry.health.nodes import problems as mounts
 from volstore.registry.health.nodes.certificates import renewal_problems
 from volstore.registry.health.nodes.clones import of_clones
+from volstore.registry.health.nodes.controller_rights import of_controllers
 from volstore.registry.health.nodes.crashes import of_crashed_hosts
 from volstore.registry.health.nodes.early_mounts import of_early_mounts
 from volstore.registry.health.nodes.flapping import Flapping
@@ -168,6 +169,7 @@ CHECKS = [
     Check(lambda seen: seen.flapping.problems(seen.state)),
     Check(lambda seen: of_versions(seen.state, seen.servers, seen.now), _of_no_volume),
     Check(lambda seen: of_local_volumes(seen.state), _of_no_volume, only_notices=True),
+    Check(lambda seen: of_controllers(seen.state), _of_no_volume, only_notices=True),
     Check(lambda seen: of_early_mounts(seen.state), _of_no_volume),
     Check(lambda seen: renewal_problems(seen.state), _of_no_volume),
     Check(lambda seen: of_notifications(seen.state, seen.servers)),

@@ -61,6 +61,11 @@ class Agent:
         status, answer = await self.admin("PUT", f"/v1/node/{self.id}", body)
         assert status == 200, answer
 
+    async def may_mount_in(self, *namespaces):
+        mounts = (f'namespace "{name}" {{ capabilities = ["csi-mount-volume"] }}' for name in namespaces)
+        name, rules = f"node-{self.id}", "\n".join(('plugin { policy = "write" }', *mounts))
+        assert (await self.admin("PUT", f"/v1/acl/policy/{name}", {"Name": name, "Rules": rules}))[0] == 200
+
     async def own(self, method, path, body=None):
         status, answer = await self.admin(method, path, body, self.secret)
         assert status == 200, answer
@@ -110,9 +115,7 @@ class Agent:
     async def running(self):
         make_token(self.api, MANAGEMENT)
         self.api.registry.apply(AdvanceTime(0, 0, 1))
-        rules = 'plugin { policy = "write" }\nnamespace "default" { capabilities = ["csi-mount-volume"] }'
-        name = f"node-{self.id}"
-        assert (await self.admin("PUT", f"/v1/acl/policy/{name}", {"Name": name, "Rules": rules}))[0] == 200
+        await self.may_mount_in("default")
         await self.report()
         task = asyncio.create_task(self._serve())
         try:

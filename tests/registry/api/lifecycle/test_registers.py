@@ -113,6 +113,7 @@ async def test_a_snapshot_is_taken_on_the_host_that_has_the_disk(agent):
 
 @pytest.mark.parametrize("made_here", [True, False])
 async def test_another_namespace_gains_no_right_by_registering_a_disk(agent, made_here):
+    await agent.may_mount_in("default", "other")
     if made_here:
         disk = (await create(agent, RequestedCapacityMin=100))["Volumes"][0]["ExternalID"]
     else:

@@ -89,6 +89,7 @@ async def test_a_register_without_a_controller_succeeds_and_expands_later(agent)
 
 
 async def test_another_namespace_neither_sees_copies_nor_deletes(agent):
+    await agent.may_mount_in("default", "other")
     disk = (await create(agent))["Volumes"][0]["ExternalID"]
     _, taken = await agent.admin("PUT", "/v1/volumes/snapshot", {"Snapshots": [{"SourceVolumeID": "v", "Name": "s"}]})
     snapshot, operation = taken["Snapshots"][0]["ID"], taken["Operations"][0]["ID"]
@@ -112,6 +113,7 @@ async def test_another_namespace_neither_sees_copies_nor_deletes(agent):
 
 
 async def test_the_history_names_who_asked_and_nothing_shows_secrets(agent):
+    await agent.may_mount_in("default", "other")
     secret = client(agent.api, 1, WRITES)
     shown = [await agent.admin("PUT", "/v1/volume/csi/v/create?namespace=other", body(), secret)]
     wanted = {"Snapshots": [{"SourceVolumeID": "v", "Name": "s", "Secrets": {"more": "hush"}}]}

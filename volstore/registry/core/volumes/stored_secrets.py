@@ -6,11 +6,15 @@ from volstore.registry.core.classes.rules import hides_a_secret
 from volstore.registry.core.rules import Refusal
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.registration import Registration
-from volstore.registry.core.volumes.rows import REDACTED, Volume
+from volstore.registry.core.volumes.rows import REDACTED, MountOptions, Volume
+
+
+def hide_a_secret(options: MountOptions | None) -> bool:
+    return options is not None and any(map(hides_a_secret, options.mount_flags))
 
 
 def has_secret_flags(volume: Volume) -> bool:
-    return volume.mount_options is not None and any(map(hides_a_secret, volume.mount_options.mount_flags))
+    return hide_a_secret(volume.mount_options)
 
 
 def has_any(volume: Volume) -> bool:

@@ -27,6 +27,7 @@ from volstore.registry.core.standbys.rows import WAITING
 from volstore.registry.core.standbys.states import desired_state
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Key, Volume
+from volstore.registry.health.nodes import controller_rights
 from volstore.registry.health.problem import IN_TEXT, NOTICE, OF_HOST, PROBLEM, Problem, declare, label
 from volstore.registry.health.replicas.cures import fence_frees
 from volstore.registry.health.restores.waits import waits
@@ -409,6 +410,10 @@ def _is_fresh(state: State, claim: HostClaim, now: int) -> bool:
 
 
 def _of_call(state: State, call: Operation) -> Iterator[Problem]:
+    if why := controller_rights.of_call(state, call):
+        text = f"operation {call.id} ({call.kind} {call.external_id}, node {node_name(state, call.node_id)}) waits"
+        yield Problem(OPERATION_FAILS, f"{text}: {why}", call.node_id, call.plugin_id)
+        return
     if call.failures < FAILURES:
         return
     help = "" if call.kind == ATTACH else f"; if that was done by other means: {command_line('node cancel', call.id)}"

@@ -17,6 +17,7 @@ from volstore.registry.core.nodes.executors import executors
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Volume
 from volstore.registry.health.backups.problems import BACKUP_FAILS
+from volstore.registry.health.nodes import controller_rights
 from volstore.registry.health.problem import IN_TEXT, PROBLEM, Problem, declare
 
 STORAGE_LEAKED = declare("storage-leaked", PROBLEM, "A failed operation may have left a disk behind.", IN_TEXT)
@@ -76,6 +77,8 @@ def _is_listed(state: State, leak: VolumeOperation) -> bool:
 
 def _without_progress(state: State, operation: VolumeOperation) -> str:
     """Say why the operation seems to be stuck. The result is empty if it doesn't."""
+    if why := controller_rights.of_operation(state, operation):
+        return f"waits: {why}"
     if operation.failures >= (PENDING if operation.code == "ABORTED" else FAILURES):
         return f"failed {operation.failures} times: {operation.error}"
     if stalled_seconds(operation.error) * SECOND >= WAITED:  # Three such attempts would take half an hour.
