@@ -2,6 +2,7 @@
 routes, metrics and Python names. The kinds of commands of all releases are there, because their logs must open."""
 
 import json
+from functools import reduce
 
 import pytest
 
@@ -21,7 +22,13 @@ def offered(tmp_path_factory):
 @pytest.mark.parametrize("release", trees.RELEASES)
 def test_the_commands_in_the_logs_of_each_release_are_still_known(release, offered):
     assert RECORDED[release]["log"]
-    assert list(surface.breaks(RECORDED[release]["log"], offered["log"], "log")) == []
+    # A command that wraps others, such as a condition, may also wrap the commands that no release has had.
+    new = [layout for tag, layout in offered["log"].items() if tag not in RECORDED[LAST_RELEASE]["log"]]
+    log = {
+        tag: reduce(lambda text, added: text.replace(f"{added} | ", "").replace(f" | {added}", ""), new, layout)
+        for tag, layout in offered["log"].items()
+    }
+    assert list(surface.breaks(RECORDED[release]["log"], log, "log")) == []
 
 
 @pytest.mark.parametrize("part", ["commands", "settings", "routes", "metrics", "python"])
