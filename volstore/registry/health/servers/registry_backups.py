@@ -17,8 +17,8 @@ NO_REGISTRY_BACKUP = declare(
     "no-registry-backup",
     NOTICE,
     "A volume has no backups of its own, and the servers know of no registry backup.",
-    "A server from `volstore setup server` saves its first backup within ten minutes of its start; otherwise see "
-    "`journalctl -u volstore-backup`. Give other servers the setting backup_to.",
+    "A server from `volstore setup server` saves its first backup within ten minutes; to save it now, run "
+    "`systemctl start volstore-backup` there. Give other servers the setting backup_to.",
 )
 NEEDS_KEY = declare(
     "registry-backup-needs-key",
