@@ -121,3 +121,24 @@ def test_root_checks_with_the_rights_of_the_servers_user():
         os.chown(keys, 65534, 65534)
         code, said = agent(*arguments)
         assert code == 0, said
+
+
+@needs_root
+def test_a_check_imports_nothing_as_the_servers_user():
+    """That user may be unable to read Python's or volstore's files, as when they are in root's home."""
+    watching = (
+        "import os, sys; from volstore.cli import main;"
+        "sys.addaudithook(lambda event, values: event == 'import' and os.getuid() and print('imported', values[0]));"
+        "sys.exit(main(sys.argv[1:]))"
+    )
+    with a_site() as site:
+        ca = create_authority(site.folder, now=(now := datetime.now(UTC)))
+        own = create_certificate(site.folder, Role.SERVER, "h", ca=ca.certificate, ca_key=ca.key, now=now)
+        for path in (site.folder, *site.folder.iterdir()):
+            os.chown(path, 65534, 65534)
+        command = [sys.executable, "-c", watching, "agent", "--check", "--name=h", f"--data-dir={site.folder}"]
+        command += [f"--tls-ca-file={ca.certificate}", f"--tls-ca-key-file={ca.key}"]
+        command += [f"--tls-cert-file={own.certificate}", f"--tls-key-file={own.key}"]
+        command += ["--http-addr=127.0.0.1:0", "--raft-addr=127.0.0.1:0"]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=100, check=False)
+    assert (done.returncode, "imported" in done.stdout) == (0, False), done.stdout + done.stderr
