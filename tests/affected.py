@@ -52,7 +52,7 @@ def git(root, *arguments):
 
 
 def changed_since(base, root):
-    changed = git(root, "diff", "--name-only", "--no-renames", base, "--")
+    changed = git(root, "diff", "--name-only", "--no-renames", "--end-of-options", base, "--")
     return {*changed, *git(root, "ls-files", "--others", "--exclude-standard")}
 
 

@@ -1,5 +1,7 @@
 """`make test-affected` finds the heavy tests that a change could have broken."""
 
+import subprocess
+
 import pytest
 
 from tests import affected, heavy
@@ -69,3 +71,9 @@ def test_the_changes_are_all_since_the_base_whether_they_are_committed_or_not(tm
     for name in ("edited", "untracked"):
         (tmp_path / name).write_text("new")
     assert affected.changed_since("HEAD~1", tmp_path) == {"first", "moved", "edited", "untracked"}
+
+
+@pytest.mark.parametrize("base", ["no-such-commit", "--stat"])
+def test_a_base_that_is_no_commit_is_an_error_and_not_an_empty_list(base):
+    with pytest.raises(subprocess.CalledProcessError):
+        affected.changed_since(base, ROOT)
