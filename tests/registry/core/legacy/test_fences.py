@@ -33,7 +33,8 @@ def test_at_level_9_checks_alone_disable_a_device_that_calls_a_living_host_off()
     assert "fails on node b (up): wrong password" in problems(machine)
     for again in (False, True):
         machine.done(ReportCheck("b", "a", revision, "off", again=again))
-        assert "says that the host is off" in problems(machine)
+        assert machine.state.failover.devices.get("a").untrusted == again
+    assert "says that the host is off" in problems(machine)
     machine.done(SetNodeStatus("a", "down"))
     assert "called it off while it ran" in begin(machine).text
     machine.done(ReportCheck("b", "a", revision, "on"))

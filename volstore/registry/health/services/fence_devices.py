@@ -1,10 +1,9 @@
 """Says why a fence device wouldn't work if it were needed."""
 
-from volstore.registry.core.failover.devices import NO_RUNNER, has_runner, says_off, unusable
+from volstore.registry.core.failover.devices import NO_RUNNER, has_runner, unusable
 from volstore.registry.core.failover.rows import FAILED, OFF, FenceDevice
 from volstore.registry.core.failover.rules import can_execute
 from volstore.registry.core.state import State
-from volstore.registry.core.store import levels
 
 
 def outlived_fence(state: State, node_id: str) -> str:
@@ -25,8 +24,6 @@ def device_problem(state: State, device: FenceDevice) -> str:
         return f"the host still runs in the boot that {fence_id} should have ended: check its volumes' data"
     if why := unusable(state, device):
         return why
-    if not state.has(levels.FENCES_IN_GROUPS) and node.status == "ready" and says_off(state, device):
-        return f"{device.program} says that the host is off, although it was heard: is this its device?"
     for check in device.checks:
         if check.result == FAILED and can_execute(state, check.node_id):
             subject = device.program if len(device.switches) == 1 else "a device"
