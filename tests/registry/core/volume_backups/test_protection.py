@@ -6,11 +6,18 @@ from tests.registry.core.machine import volume
 from tests.registry.core.volume_backups.saving_fleet import ADDRESS
 from volstore.registry.core.facts.commands import RegisterWithFacts, SetFacts
 from volstore.registry.core.store import levels
-from volstore.registry.core.volume_backups.commands import DeleteBackups, RemoveBackupTarget, SetUpBackups, TuneBackups
+from volstore.registry.core.volume_backups.commands import (
+    DeleteBackups,
+    RemoveBackupTarget,
+    SetUpBackups,
+    SetUpBackupsWithMode,
+    TuneBackups,
+)
 from volstore.registry.core.volume_backups.settings import DAY
 from volstore.registry.core.volumes.commands import RegisterVolumes
 
 KEY = "default", "v"
+MINUTE = 60 * 10**9
 
 
 def facts(**values):
@@ -33,6 +40,7 @@ LOSSES = {
     "namespace shorter": lambda fleet: TuneBackups("default", keep=DAY),
     "namespace thinner": lambda fleet: TuneBackups("default", thinning="1 monthly"),
     "setup": lambda fleet: SetUpBackups("default", keep=DAY, address=ADDRESS),
+    "read-only": lambda fleet: SetUpBackupsWithMode("default", address=ADDRESS, read_only=True),
     "no target": lambda fleet: RemoveBackupTarget("default"),
 }
 
@@ -68,3 +76,24 @@ def test_a_safer_schedule_is_accepted_and_frees_the_namespaces(guarded):
 
 def test_one_request_may_lift_the_protection_and_end_the_schedule(guarded):
     guarded.done(SetFacts(*KEY, {"protected": "false", "backup_schedule": "off"}))
+
+
+@pytest.mark.parametrize(
+    ("off", "on"),
+    [
+        (
+            SetFacts(*KEY, {"backup_schedule": "off"}),
+            lambda keep: SetFacts(*KEY, {"backup_schedule": f"every 1m, kept for {keep}m"}),
+        ),
+        (TuneBackups("default", off=True), lambda keep: TuneBackups("default", every=MINUTE, keep=keep * MINUTE)),
+    ],
+    ids=["volume", "namespace"],
+)
+def test_a_schedule_that_is_turned_on_must_keep_the_present_backups(fleet, off, on):
+    fleet.done(off)
+    fleet.save("first")
+    fleet.pass_(300)
+    fleet.done(SetFacts(*KEY, {"protected": "true"}))
+    fleet.done(SetFacts(*KEY, {"backup_pause": "20s"}))
+    assert "volstore volume unprotect" in fleet.do(on(2)).text
+    fleet.done(on(60))

@@ -12,7 +12,7 @@ from volstore.registry.core.rules import Refusal
 from volstore.registry.core.schedules.rows import OFF
 from volstore.registry.core.state import State
 from volstore.registry.core.store import levels
-from volstore.registry.core.volume_backups import settings
+from volstore.registry.core.volume_backups import catalogue, settings
 from volstore.registry.core.volumes.rows import Volume
 
 
@@ -28,9 +28,12 @@ def first_refusal(state: State, volumes: Iterable[Volume]) -> Refusal | None:
 def _is_weakened(state: State, volume: Volume, facts: Mapping[str, str], usual: Schedule, thinning: Thinning) -> bool:
     """Whether the volume loses backups with these facts, in a namespace with this schedule and this thinning."""
     old = settings.schedule_of(state, volume)
-    if old == OFF:
-        return False
     new = settings.schedule_of_words(facts.get(BACKUP_SCHEDULE.name, "")) or usual
+    if old == OFF:  # Without a schedule nothing is pruned, so the volume may have backups of any age.
+        if new == OFF or settings.why_not_scheduled(state, volume):
+            return False
+        present = (saved for row in catalogue.repositories_of(state, volume) for saved in row.staying)
+        return any(saved.listed_at < state.log_time - new.keep for saved in present)
     if own := facts.get(BACKUP_THINNING.name):
         thinning = thinning_of_words(own)
     counts = zip(thinning, settings.thinning_of(state, volume), strict=True)
@@ -64,7 +67,7 @@ def namespace_refusal(state: State, namespace: str, usual: Schedule, thinning: T
 
 
 def removal_refusal(state: State, namespace: str) -> Refusal | None:
-    """Check the removal of the namespace's target, which ends the volumes' own schedules too."""
+    """Check that the namespace's target may be removed or made read-only, which ends the volumes' own schedules too."""
     if not state.has(levels.PROTECTION_COVERS_BACKUPS):
         return None
     for name in _protected_in(state, namespace):
