@@ -19,6 +19,7 @@ SECRETS = {
 }
 HOUR = 3600 * 10**9
 POLICY = 'namespace "default" { capabilities = ["csi-read-volume", "csi-list-volume"] }\nnode { policy = "read" }'
+MAY_MOUNT = 'namespace "*" { capabilities = ["csi-mount-volume"] }'
 READ, WRITE, RELEASE = range(3)
 READY_TO_FREE = 3
 
@@ -86,6 +87,14 @@ class Teller:
         await self("restore-piece", id=tag, number=1, data=data)
         await self(tag, id=tag, **fields)
 
+    async def resume(self):
+        """End the pause that follows a restore."""
+        await (self("resume-after-restore") if self.state.level >= 16 else self("pause-failover", paused=False))
+
+    async def let_mount(self, node_id):
+        rules = inside.module_of("PolicyError").parse_policy(MAY_MOUNT)
+        await self("put-acl-policy", name=f"node-{node_id}", description="", text=MAY_MOUNT, rules=rules)
+
     async def report(self, tag, node_id, *volumes, boot_id="boot"):
         """As a node agent that has read its work."""
         index = self.state.attachments.host(node_id).work_index
@@ -141,6 +150,10 @@ async def tell(log, machine):
         await story_of_conditions.tell(do)
     if "take-claim" in do.kinds:
         await restores(do)
+    if inside.feature_level() >= 16:
+        import story_of_level_16
+
+        await story_of_level_16.tell(do)
     if "create-volumes" in do.kinds:
         import story_of_level_9  # It imports this module.
 

@@ -7,14 +7,12 @@ import base64
 import itertools
 import json
 
-import inside
 from msgspec.structs import replace
 from story import HOUR, node, uuid
 from story_of_level_9 import MIB, ONE_WRITER, create, named, running, work
 
 G, H = map(uuid, range(0xB1, 0xB3))
 PLUGIN = "local"
-MAY_MOUNT = 'namespace "*" { capabilities = ["csi-mount-volume"] }'
 _numbers = itertools.count(1)
 
 
@@ -34,7 +32,7 @@ async def others(do):
     await do("make-room", namespace="default", most_bytes=2**40)
     await do.refused("begin-job", kind="backup", **named("stands"))  # Every kind of job has a command of its own.
     await do.restore("restore-declared", keep_access=True)
-    await do("pause-failover", paused=False)
+    await do.resume()
 
 
 async def backups(do):
@@ -44,12 +42,11 @@ async def backups(do):
 
 async def hosts(do):
     """Two hosts that have restic, and storage of their own."""
-    rules = inside.module_of("PolicyError").parse_policy(MAY_MOUNT)
     for node_id in (G, H):
         report = node(node_id, PLUGIN, attributes={"volstore.restic": "0.18.1", f"csi.{PLUGIN}.controller_calls": "4"})
         report["controller_plugins"][PLUGIN]["controller_info"]["supports_create_delete"] = True
         report["node_plugins"][PLUGIN]["node_info"]["accessible_topology"] = {"segments": {"host": node_id}}
-        await do("put-acl-policy", name=f"node-{node_id}", description="", text=MAY_MOUNT, rules=rules)
+        await do.let_mount(node_id)
         await do("describe-node", node=report, manages=True)
         await do.report("report-host", node_id)
 
@@ -135,7 +132,7 @@ def tunnel_of(do, address, *peers):
 async def replicas(do):
     """A replicated volume whose second copy is lost and replaced. Rows stay in all tables of copies."""
     plugin, first, second = "replicated", uuid(0xC1), uuid(0xC2)
-    disk, rules = {"plugin_id": plugin, "external_id": "twice"}, inside.module_of("PolicyError").parse_policy(MAY_MOUNT)
+    disk = {"plugin_id": plugin, "external_id": "twice"}
 
     def pair():
         return do.state.replicas.get((plugin, "twice")).pair
@@ -154,7 +151,7 @@ async def replicas(do):
         report["controller_plugins"][plugin]["controller_info"]["supports_create_delete"] = True
         pool = {"replicated.csi.volstore/pool": node_id}
         report["node_plugins"][plugin]["node_info"]["accessible_topology"] = {"segments": pool}
-        await do("put-acl-policy", name=f"node-{node_id}", description="", text=MAY_MOUNT, rules=rules)
+        await do.let_mount(node_id)
         await do("describe-node", node=report, manages=True)
         await do.report("report-host", node_id)
         await do("report-pool", plugin_id=plugin, node_id=node_id, size=100 * MIB, free=90 * MIB)
@@ -184,4 +181,4 @@ async def replicas(do):
     for host in list(do.state.attachments.hosts):
         await do.report("report-host", host.id)
     await do("confirm-hosts")
-    await do("pause-failover", paused=False)
+    await do.resume()

@@ -25,6 +25,7 @@ async def describe(do, *node_ids):
         report = node(node_id, PLUGIN, attributes=attributes)
         report["controller_plugins"][PLUGIN]["controller_info"] |= {f"supports_{name}": True for name in able}
         report["node_plugins"][PLUGIN]["node_info"]["supports_expand"] = True
+        await do.let_mount(node_id)  # Otherwise its controller would get no secrets.
         await do("describe-node", node=report, manages=True)
         await do.report("report-host", node_id)
 
@@ -207,7 +208,7 @@ async def deletes(do):
     kept = disk(do, "forgotten")
     for again in ("forgotten", "other-name"):
         await do("deregister-volume", **named("forgotten"))
-        await do("put-volumes", volumes=[volume(again, **kept)])
+        await do("put-volumes", volumes=[volume(again, secrets={"password": "throw-away"}, **kept)])
     await do("deregister-volume", **named("other-name"))
     await do.attempt("create-volumes", volumes=[{"id": "forgotten"}], classes={("default", "forgotten"): "fast"})
     await work(do)
@@ -233,7 +234,7 @@ async def restores(do):
     await describe(do, A, B, C)
     await do("confirm-hosts")
     await work(do)
-    await do("pause-failover", paused=False)
+    await do.resume()
 
 
 def place(node_id, **fields):

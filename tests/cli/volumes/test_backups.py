@@ -232,7 +232,9 @@ async def test_an_earlier_volumes_backups_can_be_deleted_without_those_of_the_pr
     await run("create db --class fast")
     present = (await run("backup create db")).split()[2]
     await run("protect db")
-    assert "is protected" in await run("backup delete db --all", code=1)
+    for which in ("--all", "--earlier"):
+        assert "is protected" in await run(f"backup delete db {which}", code=1)
+    await run("unprotect db")
     await run("backup delete db --earlier")
     assert [row["Name"] for row in json.loads(await run("backup list --json"))] == [present]
     assert "no such backups" in await run("backup delete db --earlier", code=1)

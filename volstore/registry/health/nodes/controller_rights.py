@@ -35,7 +35,7 @@ def why_not(state: State, node_id: str, namespace: str) -> str:
     rule = shlex.quote(f'namespace "{namespace}" {{ capabilities = ["{MOUNT}"] }}')
     return (
         f"the controller on node {node_name(state, node_id)} gets no secrets of namespace {namespace}, because that "
-        f"node may not mount there. To allow that, run: rules=$(volstore acl policy info -t '{{{{.Rules}}}}' {policy}) "
+        f"node may not mount there. To allow that, run: rules=$(volstore acl policy info {policy} -t '{{{{.Rules}}}}') "
         f"&& printf '%s\\n' \"$rules\" {rule} | volstore acl policy apply {policy} -"
     )
 
