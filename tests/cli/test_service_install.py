@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from volstore.cli.attachments import units
-from volstore.setup import run_unit, services
+from volstore.setup import run_unit
 
 STARTS = ("activating", "start", "")
 JOINS = ("active", "running", "standby: db")
@@ -55,7 +55,7 @@ async def test_only_the_end_of_a_run_that_install_has_started_is_a_failure(
     monkeypatch.setattr(units, "_unit_of", lambda *_: contextlib.nullcontext(unit))
     monkeypatch.setattr(units, "answer", lambda *_: [])
     monkeypatch.setattr(units, "time", SimpleNamespace(sleep=lambda _: None, monotonic=lambda: 0))
-    monkeypatch.setattr(services, "program_for_units", lambda: "/usr/bin/volstore")
+    monkeypatch.setattr(units, "program_for_units", lambda: "/usr/bin/volstore")
     monkeypatch.setattr(run_unit, "output_of", lambda *_: "")
     done = await cli("service", "install", "db", "/srv/db", "--", "true")
     assert (done.code, unit.restarts) == (code, 1 if restarted else 0)

@@ -49,8 +49,7 @@ def test_servers_join_and_leave_and_no_stop_on_the_way_leaves_a_token():
         settings = tomllib.loads((site.folder / "s2/volstore.toml").read_text())
         assert (settings["heartbeat_interval"], settings["follow_moves"]) == ("80ms", False)
         repeated = site.done(*site.server("s1"))
-        assert "volstore-server-" not in repeated
-        assert "this token: volstore-node-" in repeated
+        assert ("this token" in repeated, "volstore setup token create" in repeated) == (False, True)
 
         site.done("server", "remove", "s2")
         until((site.folder / "s2/data/removed").exists, "s2 hears of its removal")

@@ -29,7 +29,7 @@ def game_day(tmp_path, monkeypatch, capsys):
             Scenario(kind.value, "A test.", Objective(None, None, None, "a test", 0, most), (Step(kind, "s2", 0.2),))
             for kind, most in drills
         ]
-        monkeypatch.setattr(run, "scenarios", lambda: made)
+        monkeypatch.setattr("volstore.cli.drill.scenarios", lambda: made)
         code = main(["drill", "game-day", "--json", "--report", str(tmp_path)])
         result = json.loads(capsys.readouterr().out)
         assert json.loads((tmp_path / "result.json").read_text()) == result

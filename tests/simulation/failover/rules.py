@@ -1,7 +1,13 @@
 """What must hold in every run. The rules know what truly happened, and ask the product's own functions nothing."""
 
 from volstore.registry.core.attachments.commands import FenceNode, ReportAttachments
-from volstore.registry.core.failover.commands import BeginFence, PauseFailover, ReportFence, ReviewFence
+from volstore.registry.core.failover.commands import (
+    BeginFence,
+    PauseFailover,
+    ReportFence,
+    ResumeAfterRestore,
+    ReviewFence,
+)
 from volstore.registry.core.failover.host_commands import RequestPowerOff
 from volstore.registry.core.nodes.commands import ReportNode, SetNodeStatus
 from volstore.registry.core.restores.commands import RestoreBackup
@@ -90,6 +96,8 @@ class Rules:
         match command:
             case PauseFailover():
                 self.paused = command.paused
+            case ResumeAfterRestore():
+                self.paused = False
                 self._in_a_row.clear()
             case RestoreBackup():
                 self.paused = True
