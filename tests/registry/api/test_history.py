@@ -233,7 +233,7 @@ async def test_before_history_reaches_back_it_says_how_far_it_does(api: Api) -> 
 async def test_the_list_tells_of_volumes_that_were_only_registered(api: Api) -> None:
     await lived(api)
     start = await api.register("a")
-    again = await api.register("db")
+    again = await api.register("db", Secrets={})
     for since, expected in ((start - 1, [("a", start), ("db", again)]), (start, [("db", again)]), (again, [])):
         _, _, told = await api.get(f"/v1/volumes/history?since={since}")
         assert [(one["ID"], one["Index"]) for one in told] == expected

@@ -141,6 +141,7 @@ def prepared(**options):
     for name, namespaces in {"prod": ["prod"], "other": ["other"], "both": ["prod", "other"]}.items():
         put_policy(site, name, rules(*namespaces))
         put_token(site, name, name)
+    put_policy(site, "node-n1", rules("prod", "other"))  # Otherwise its controller would get no secrets.
     assert site.made("prod's rows", "v", namespace="prod").external_id == DISK
     site.ask(TakeSnapshots("prod", (WantedSnapshot("v", "monday"),)))
     site.done(RegisterVolumes((THE_ALIAS,)))

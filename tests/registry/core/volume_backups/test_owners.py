@@ -158,6 +158,7 @@ def test_the_new_owner_gets_neither_the_backups_nor_the_snapshots_of_the_former(
     fleet.live()
     fleet.done(DeregisterVolume(*MOVED))
     assert status(DeleteKept(*MOVED, despite_snapshots=True)) == 403
+    put_policy(fleet, "node-n1", 'namespace "*" { policy = "write" }')  # The delete has the former owner's secrets.
     fleet.finish(DeleteSnapshot("default", "p", snapshot.id))
     assert status(DeleteKept(*MOVED)) == 200
 

@@ -31,14 +31,20 @@ async def guarded() -> AsyncIterator[Api]:
             None,
             'csi-read-volume or csi-mount-volume or read-job in namespace "prod"',
         ),
-        ("DELETE", "/v1/volume/csi/of-prod?namespace=prod", None, 'csi-write-volume in namespace "prod"'),
+        (
+            "DELETE",
+            "/v1/volume/csi/of-prod?namespace=prod",
+            None,
+            'csi-write-volume in namespace "prod", and csi-mount-volume if the volume has secrets '
+            "and its disk a second ID",
+        ),
         (
             "PUT",
             "/v1/volume/csi/x",
             {"Volumes": [volume("x")]},
             "csi-write-volume in the namespace of each volume and in the namespace that owns a new volume's disk, and "
             'plugin { policy = "read" }; csi-mount-volume to change context, parameters or flags while secrets stay, '
-            "or to repeat a mount flag that may hold a secret",
+            "or to send or remove secrets that are stored",
         ),
         (
             "GET",
