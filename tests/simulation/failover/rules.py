@@ -94,10 +94,8 @@ class Rules:
             is_in_vain = row.state == "called" and self.world.hosts[row.node_id].has_no_link
             self._demand(not is_in_vain, f"no link: {row.node_id} is called for {row.volume_id}")
         match command:
-            case PauseFailover():
-                self.paused = command.paused
-            case ResumeAfterRestore():
-                self.paused = False
+            case PauseFailover() | ResumeAfterRestore():
+                self.paused = isinstance(command, PauseFailover) and command.paused
                 self._in_a_row.clear()
             case RestoreBackup():
                 self.paused = True
