@@ -100,12 +100,16 @@ class SingleDash(click.Command):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         options = [parameter for parameter in self.get_params(ctx) if isinstance(parameter, click.Option)]
         try:
-            return super().parse_args(ctx, _double_dashes(args, options, to_the_end=ctx.allow_interspersed_args))
+            args = _double_dashes(args, options, to_the_end=ctx.allow_interspersed_args)
+            joined = {} if ctx.resilient_parsing else _joined_repeats(ctx, options, args)
+            rest = super().parse_args(ctx, args)
         except click.NoSuchOption as error:
             name, command = error.option_name, _words(ctx)
             if instead := INSTEAD_OF_FLAGS.get(name) or INSTEAD_OF_FLAGS.get(f"{command} {name}"):
                 raise click.UsageError(f"There is no {name}: {instead}") from None
             raise
+        ctx.params |= joined
+        return rest
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         if incomplete[:1] != "-" or not incomplete[1:2].isalpha():
@@ -143,6 +147,24 @@ class SingleDash(click.Command):
         if self.examples:
             _write_lines(formatter, "Examples", self.examples)
         super().format_epilog(ctx, formatter)
+
+
+def _joined_repeats(ctx: click.Context, options: Sequence[click.Option], args: list[str]) -> dict[str, str]:
+    """Look at the options that are given twice, of which click would keep only the last value. Returns the filters,
+    joined by `and`. Raises click.UsageError for any other option with two values."""
+    collecting = [copy(option) for option in options]
+    for option in collecting:
+        option.multiple = True
+    values = click.Command(None, params=[*collecting], add_help_option=False).make_parser(ctx).parse_args([*args])[0]
+    joined = {}
+    for option in options:
+        given = values.get(name := option.name or "")
+        if option.multiple or not isinstance(given, list) or len(distinct := list(dict.fromkeys(given))) < 2:
+            continue
+        if "--filter" not in option.opts:
+            raise click.UsageError(f"{max(option.opts, key=len)} is given twice, with different values: give one", ctx)
+        joined[name] = " and ".join(f"({text})" for text in distinct)
+    return joined
 
 
 def _write_lines(formatter: click.HelpFormatter, title: str, lines: Sequence[str]) -> None:
