@@ -61,3 +61,9 @@ def clean_surroundings(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
             monkeypatch.delenv(variable)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
     monkeypatch.chdir(tmp_path)
+
+
+@pytest.fixture
+def no_bin(monkeypatch):
+    """In this process, every delete goes to the driver at once, as in a class with `keep_deleted = "0"`."""
+    monkeypatch.setattr("volstore.registry.core.kept.bin.A_DAY", 0)

@@ -65,6 +65,7 @@ class Creates:
 
     async def _delete(self, name: str) -> None:
         await self._ask("DELETE", f"{name}/delete")
+        await self._ask("DELETE", f"{name}/bin")
 
     async def _ask(self, method: str, path: str, body: object = None) -> None:
         """The servers hear of an unmount's end just after its client does. Like the command line, this waits."""

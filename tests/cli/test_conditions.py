@@ -1,5 +1,7 @@
 """A command changes only what its question has shown, whatever happens while the question is open."""
 
+import json
+
 import pytest
 
 from tests.cli.volumes.conftest import cluster, run
@@ -57,6 +59,16 @@ async def test_a_delete_is_refused_for_another_volume_or_another_consequence(run
     assert "so nothing was changed" in await run("delete db", code=1)
     meanwhile("volume expand db --size 2MiB")
     assert "Successfully deleted" in await run("delete db")
+
+
+async def test_the_question_names_the_bin_of_a_volume_without_a_class(run, meanwhile, monkeypatch):
+    modes = {"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}
+    volume = {"ID": "db", "PluginID": "p", "Name": "db", "RequestedCapabilities": [modes]}
+    await run("create -", stdin=json.dumps(volume))
+    asked = []
+    monkeypatch.setattr("click.confirm", lambda question, err: asked.append(question) or True)
+    assert "Successfully deleted" in await run("delete db")
+    assert asked == ['Delete volume "db" with its data? It stays in the bin for 1d.']
 
 
 async def test_a_disk_that_was_in_use_again_is_not_destroyed(run, cluster, meanwhile, server):

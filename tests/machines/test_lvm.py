@@ -62,7 +62,7 @@ def test_block_and_xfs_volumes_grow_on_either_host_and_never_show_old_data(clust
     cluster.sh("volstore volume expand l-xfs --size 400MiB")
     until(lambda: lvm.mebibytes(b, "/srv/xfs") > 310, "xfs has grown")
     b.sh("volstore unmount l-xfs")
-    cluster.sh("volstore volume delete l-raw; volstore volume delete l-xfs")
+    cluster.sh("volstore volume delete l-raw; volstore volume delete l-xfs; volstore volume bin empty l-raw l-xfs")
     assert not [name for name in lvm.logical_volumes(b, "san") if "l_raw" in name or "l_xfs" in name]
 
 

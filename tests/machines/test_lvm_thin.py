@@ -32,7 +32,7 @@ def test_snapshots_and_clones_are_of_one_moment_and_outlast_their_source(cluster
     )
     assert host.sh("volstore mount t-back /srv/back >/dev/null 2>&1; cat /srv/back/f") == "first\n"
     host.sh("volstore unmount t-back")
-    cluster.sh("volstore volume delete t-back; volstore volume bin empty --yes t-clone t-back")
+    cluster.sh("volstore volume delete t-back; volstore volume bin empty --yes t-source t-clone t-back")
     until(lambda: lvm.logical_volumes(host, "own") == ["volstore-pool"], "only the pool is left")
 
 
@@ -42,13 +42,13 @@ def test_health_warns_before_the_pool_is_full_and_a_new_volume_shows_no_old_data
     host.sh("volstore unmount t-full")
     (warning,) = until(lambda: lvm.problems(cluster, "storage-nearly-full"), "health warns, without a mount")
     assert "lvextend --size +SIZE own/volstore-pool" in warning
-    cluster.sh("volstore volume delete t-full")
+    cluster.sh("volstore volume delete t-full; volstore volume bin empty --yes t-full")
 
     lvm.create_from_file(cluster, "t-new", "own", "8MiB", attachment="block-device")
     # A small write takes a whole block of the pool, whose rest had the deleted volume's data.
     host.sh("volstore mount t-new /srv/new; dd if=/dev/zero of=/srv/new bs=4k count=1 oflag=direct")
     host.sh("cmp -n 8M /srv/new /dev/zero; volstore unmount t-new")
-    cluster.sh("volstore volume delete t-new")
+    cluster.sh("volstore volume delete t-new; volstore volume bin empty --yes t-new")
 
 
 def test_a_second_host_cannot_take_the_group(cluster, host):

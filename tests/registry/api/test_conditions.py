@@ -7,15 +7,24 @@ from urllib.parse import quote
 import pytest
 
 from tests.registry.api.lifecycle.agent import Agent
+from tests.registry.core.machine import volume
 from tests.registry.http.conftest import SETTINGS, serve
 from tests.registry.http.guarded import client
 from volstore.registry.core.classes.commands import DeleteClass
 from volstore.registry.core.conditions import traits
+from volstore.registry.core.facts.commands import SetFacts
 from volstore.registry.core.kept.commands import RestoreVolume
+from volstore.registry.core.volumes.commands import RegisterVolumes
 from volstore.registry.http.server import conditions
 
 VOLUME = "volume/csi/db"
 CLASS = {"PluginID": "p", "DefaultSize": 2**20, "KeepDeleted": "24h"}
+WITHOUT_A_CLASS = {
+    "ID": "db",
+    "PluginID": "p",
+    "Name": "db",
+    "RequestedCapabilities": [{"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}],
+}
 SCHEDULE = {"Every": "6h", "Keep": "7d"}
 
 
@@ -103,6 +112,29 @@ async def test_a_delete_needs_the_consequence_that_was_shown(cluster, shown, now
     await cluster.do("PUT", "class/fast", CLASS | {"KeepDeleted": now})
     assert words in await cluster.refusal("DELETE", f"{VOLUME}/delete", None, about)
     await cluster.do("DELETE", f"{VOLUME}/delete", about=about | {"KeepDeleted": now})
+
+
+@pytest.mark.parametrize("field", ["TimeInBin", "KeepDeleted"])
+@pytest.mark.parametrize("is_kept", [False, True])
+async def test_a_volume_without_a_class_shows_its_day_in_the_bin(cluster, field, is_kept):
+    await cluster.do("PUT", f"{VOLUME}/create", {"Volumes": [WITHOUT_A_CLASS]})
+    shown, path = await cluster.do("GET", f"{VOLUME}/facts"), f"{VOLUME}/delete"
+    if is_kept:
+        await cluster.do("DELETE", VOLUME)
+        (shown,), path = await cluster.do("GET", "volumes/kept"), f"{VOLUME}/kept"
+    assert (shown["TimeInBin"], shown["KeepDeleted"]) == ("24h0m0s", "")
+    await cluster.refusal("DELETE", path, None, {"KeepDeleted": "1h"})
+    await cluster.do("DELETE", path, about={"KeepDeleted": shown[field]})
+    (row,) = await cluster.do("GET", "volumes/kept")
+    assert (row["InBin"], row["TimeInBin"]) == (True, "")
+
+
+async def test_a_promised_day_in_the_bin_is_not_lost_to_a_new_class(cluster):
+    await cluster.do("PUT", "class/fast", CLASS | {"KeepDeleted": "0"})
+    cluster.registry.apply(RegisterVolumes((volume("db", plugin_id="p", external_id="disk"),)))
+    about = {"KeepDeleted": (await cluster.do("GET", f"{VOLUME}/facts"))["TimeInBin"]}
+    cluster.registry.apply(SetFacts("default", "db", {"class": "fast"}))
+    assert "destroyed at once" in await cluster.refusal("DELETE", f"{VOLUME}/delete", None, about)
 
 
 async def test_the_applier_decides_about_a_change_that_comes_after_the_first_look(cluster, monkeypatch):

@@ -359,6 +359,7 @@ export interface FactsView {
   KeepDeleted: string
   Namespace: string
   Protected: boolean
+  TimeInBin: string
 }
 
 export interface FailedOverView {
@@ -534,6 +535,7 @@ export interface KeptVolumeView {
   PluginID: string
   Protected: boolean
   Time: number
+  TimeInBin: string
   UsedBytes: number | null
   Why: string
 }

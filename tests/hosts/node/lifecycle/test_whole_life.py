@@ -48,7 +48,8 @@ class Owner:
 
     def delete(self, id):
         until(lambda: not self.client.get(f"/v1/volume/csi/{id}").get("Attachments"), "it has left its node")
-        return self.begin("DELETE", f"/v1/volume/csi/{id}/delete", despite_snapshots="true")
+        self.client.request("DELETE", f"/v1/volume/csi/{id}/delete", {"despite_snapshots": "true"}, None)
+        return self.begin("DELETE", f"/v1/volume/csi/{id}/bin")
 
     def delete_snapshot(self, id):
         return self.begin("DELETE", "/v1/volumes/snapshot", plugin_id=PLUGIN, snapshot_id=id)

@@ -5,6 +5,8 @@ import re
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
+
 from tests.process.agents import until
 from tests.registry.api.lifecycle.agent import Agent
 from tests.registry.http.conftest import SETTINGS, serve
@@ -189,6 +191,7 @@ class Walk:
         self.take_calls()
 
 
+@pytest.mark.usefixtures("no_bin")
 async def test_the_recorded_walk_without_nomads_faults():
     async for api in serve(replace(SETTINGS, acl_enabled=True, deadline=10)):
         async with Agent(api, STEPS[1]["spec"]["NodeID"]).running() as agent:

@@ -28,6 +28,7 @@ async def test_an_operation_outlives_its_request_and_shows_its_step(agent):
     assert (await agent.admin("GET", "/v1/volume/csi/v/disk"))[1]["CSIName"] == "v"
 
 
+@pytest.mark.usefixtures("no_bin")
 async def test_a_registered_disk_is_deleted_on_the_host_that_has_it(agent):
     near = await agent.runs("local", topology={"host": "n1"})
     async with Agent(agent.api, "n2", "33333333-3333-3333-3333-333333333333").running() as other:

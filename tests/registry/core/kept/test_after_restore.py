@@ -42,6 +42,7 @@ def while_mounted(site):
 
 
 @pytest.mark.parametrize("foreign", [False, True])
+@pytest.mark.usefixtures("no_bin")
 def test_a_deleted_volume_stays_deleted_and_never_gets_anothers_disk(site, foreign):
     site.done(PutNamespace("lab"))
     site.create("tmp", name="data", namespace="lab")

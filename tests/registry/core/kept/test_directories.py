@@ -45,7 +45,7 @@ def test_a_first_use_never_gets_the_directory_that_the_bin_will_erase():
     site.made("old")
     site.made("other's", "other")
     site.done(DeleteVolume(*DB))
-    assert "would erase both" in site.first_use().text
+    assert "the directory of the deleted volume db, which is in the bin" in site.first_use().text
 
 
 @pytest.mark.parametrize(

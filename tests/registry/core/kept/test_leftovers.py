@@ -87,6 +87,7 @@ def test_protection_comes_too_late_for_a_revert(level, status):
 
 @pytest.mark.parametrize("verb", [RegisterVolumes, RegisterAndExpand, CreateVolumes])
 @pytest.mark.parametrize("begun", [RevertVolume(*DB, "monday"), DeleteVolume(*DB, despite_snapshots=True)])
+@pytest.mark.usefixtures("no_bin")
 def test_a_volume_file_brings_its_protection_too_late_as_well(site, verb, begun):
     volume = site.create("db")
     site.snapshot("monday")

@@ -130,6 +130,7 @@ def test_files_that_release_0_2_put_into_one_directory_delete_neither(directory,
     assert "lies in the same directory" in site.do(DeleteVolume(*DB)).text
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_no_create_reaches_into_a_directory_of_release_0_2():
     site = Site(level=9)
     site.create("db", parameters=on_share("apps/db"))
@@ -144,6 +145,7 @@ def test_no_create_reaches_into_a_directory_of_release_0_2():
     assert site.driver.names() == ["late", "web"]
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_a_delete_spares_the_snapshot_that_release_0_2_put_into_its_directory(monkeypatch):
     site = Site(level=9, one_space=True)
     monkeypatch.setattr(driver_names, "ONE_DIRECTORY", (site.state.plugin_row("p").provider,))

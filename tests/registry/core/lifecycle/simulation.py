@@ -11,6 +11,7 @@ import sys
 from collections import Counter
 from functools import partial
 from random import Random
+from unittest.mock import patch
 
 import msgspec
 
@@ -23,6 +24,7 @@ from volstore.registry.core.attachments.commands import FenceNode, ReportAttachm
 from volstore.registry.core.attachments.rows import UnexpectedMount
 from volstore.registry.core.claims.commands import ReleaseClaim
 from volstore.registry.core.failover.commands import ResumeAfterRestore
+from volstore.registry.core.kept import bin
 from volstore.registry.core.lifecycle.commands import RenewLease, ReportCall
 from volstore.registry.core.lifecycle.guards import KNOWS_ROOTS
 from volstore.registry.core.lifecycle.rows import CLEAN_UP
@@ -229,6 +231,11 @@ class World(Fleet):
         self.witness.check_at_rest()
 
     def run(self, steps=250):
+        """A day in the bin would outlast the run, so a volume without a class stays there for ten minutes."""
+        with patch.object(bin, "A_DAY", 600 * 10**9):
+            return self._run(steps)
+
+    def _run(self, steps):
         acts = self.users.act, self.attempt, self.harm, self.wait, self.go_back
         for _ in range(steps):
             self.draw.choices(acts, (38, 40, self.harms, 18, self.restores * (1 + self.harms)))[0]()

@@ -68,6 +68,7 @@ def leave_staged(fleet):
     ("code", "unanswered"),
     [("UNAVAILABLE", True), ("DEADLINE_EXCEEDED", False), ("CANCELLED", False), ("ABORTED", False)],
 )
+@pytest.mark.usefixtures("no_bin")
 def test_a_disk_is_barred_while_a_delete_may_still_arrive(fleet, code, unanswered, is_repeated):
     give_up(fleet, fleet.begun(DELETE), code, unanswered=unanswered)
     if is_repeated:
@@ -99,6 +100,7 @@ def test_a_leaked_disk_is_registered_only_once_the_delete_of_its_clean_up_cannot
 
 
 @pytest.mark.parametrize("is_cancelled", [False, True])
+@pytest.mark.usefixtures("no_bin")
 def test_a_running_delete_lets_nobody_keep_or_use_its_disk(fleet, is_cancelled):
     id = fleet.begun(DELETE)
     if is_cancelled:
@@ -126,6 +128,7 @@ def test_a_refused_clone_is_not_cleaned_up_if_a_parameter_may_have_put_it_among_
     assert (fleet.operation(id).state, fleet.assigned()) == ("leaked", [])
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_an_answer_to_the_second_call_says_nothing_about_the_first(fleet):
     id = fleet.begun(DELETE)
     fleet.fail(id, "UNAVAILABLE", unanswered=True)
@@ -135,6 +138,7 @@ def test_an_answer_to_the_second_call_says_nothing_about_the_first(fleet):
 
 
 @pytest.mark.parametrize("is_down", [False, True])
+@pytest.mark.usefixtures("no_bin")
 def test_a_silent_node_may_have_sent_its_delete_at_the_very_end_of_the_lease(fleet, is_down):
     delete = fleet.operation(fleet.begun(DELETE))
     fleet.done(CancelVolumeOperation(delete.id))
@@ -144,6 +148,7 @@ def test_a_silent_node_may_have_sent_its_delete_at_the_very_end_of_the_lease(fle
     assert "may still delete it" in refusal(fleet.take())
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_a_delete_is_not_repeated_once_a_host_turns_out_to_have_the_disk(fleet):
     id = fleet.begun(DELETE)
     fleet.fail(id, "NOT_SENT")

@@ -98,6 +98,7 @@ def test_errors_of_the_driver_never_cost_an_older_disk_of_the_same_name(fleet):
     assert fleet.create().external_id == disk.id
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_a_create_that_lands_after_the_delete_is_removed():
     fleet = Fleet(ids_are_names=True)
     late = fleet.operation(fleet.begun(CREATE))
@@ -168,6 +169,7 @@ def test_a_renewed_lease_lasts_and_a_silent_node_loses_its_attempt(fleet):
     assert (fleet.operation(id).attempt, fleet.operation(id).executor) == (3, "n2")
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_a_disk_on_one_host_waits_for_that_host():
     fleet = Fleet(local=True)
     fleet.create()
@@ -210,6 +212,7 @@ def test_a_delete_is_refused_while_anything_needs_the_disk(fleet):
     assert "node n2 has a mount of it" in refusal(fleet.do(DELETE))
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_a_delete_waits_for_the_clean_up_of_a_snapshot(fleet):
     fleet.create()
     taking = fleet.begun(SNAPSHOT)
@@ -223,6 +226,7 @@ def test_a_delete_waits_for_the_clean_up_of_a_snapshot(fleet):
     assert (fleet.operation(id).state, fleet.driver.disks, fleet.driver.snapshots) == ("done", {}, {})
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_a_cancelled_attempt_has_no_time_to_begin_its_call(fleet):
     fleet.create()
     id = fleet.begun(DELETE)
@@ -232,6 +236,7 @@ def test_a_cancelled_attempt_has_no_time_to_begin_its_call(fleet):
     assert assigned(fleet.state, node_id)[0].lease_ns == 0
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_nothing_uses_a_disk_that_is_or_may_still_be_deleted(fleet):
     disk = fleet.create().external_id
     id = fleet.begun(DELETE)
@@ -251,6 +256,7 @@ def test_nothing_uses_a_disk_that_is_or_may_still_be_deleted(fleet):
     assert fleet.take().status == 200
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_a_disk_that_the_driver_does_not_know_is_deleted(fleet):
     fleet.create()
     id = fleet.begun(DELETE)
@@ -260,6 +266,7 @@ def test_a_disk_that_the_driver_does_not_know_is_deleted(fleet):
 
 
 @pytest.mark.parametrize("recovered", [False, True])
+@pytest.mark.usefixtures("no_bin")
 def test_an_old_state_never_repeats_its_delete(fleet, recovered):
     disk = fleet.create().external_id
     id = fleet.begun(DELETE)
@@ -367,6 +374,7 @@ def test_an_answer_without_an_id_is_an_error(fleet):
 
 
 @pytest.mark.parametrize(("level", "leaks"), [(10, 0), (LEVEL, 1)])
+@pytest.mark.usefixtures("no_bin")
 def test_a_clean_up_takes_no_disk_of_another_host_for_its_own(level, leaks):
     fleet = Fleet(local=True, ids_are_names=True, level=level)
     id = fleet.begun(CreateVolumes((wanted(),), node_id="n1"))

@@ -72,6 +72,7 @@ def test_a_file_keeps_its_plain_name_if_drivers_can_take_it(name, is_kept):
 
 
 @pytest.mark.parametrize("level", [9, LEVEL])
+@pytest.mark.usefixtures("no_bin")
 def test_a_volume_that_is_made_again_inherits_no_snapshot(level):
     fleet = Fleet(ids_are_names=True, level=level)
     fleet.create()
@@ -193,6 +194,7 @@ def test_a_snapshot_is_taken_again_under_a_new_name_after_an_uncertain_attempt()
     assert list(fleet.driver.snapshots) == [row.id for row in snapshots(fleet)] != [half]
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_a_schedule_whose_snapshots_fail_shows_that_prunes_nothing_and_lets_the_delete_pass():
     fleet = Fleet()
     fleet.create()
@@ -317,6 +319,7 @@ def test_a_class_with_only_a_largest_size_makes_no_disk_of_that_size():
     assert last_request(fleet, "CreateVolume")["capacity_range"] == {"required_bytes": 1 << 30, "limit_bytes": 0}
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_calls_wait_for_a_host_that_has_left_the_registry():
     fleet = Fleet(local=True)
     finish(fleet, replace(CREATE, node_id="n2"))

@@ -47,6 +47,7 @@ def copy(**source):
     return CreateVolumes((wanted("copy", **source),))
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_each_call_about_a_local_disk_goes_to_its_host_with_its_secrets():
     fleet, disk, snapshot = with_snapshot(local=True)
     for command in (
@@ -139,6 +140,7 @@ def test_a_copy_keeps_its_source_and_begins_again_under_a_name_that_no_late_call
     assert fleet.operation(first.id).csi_name != first.csi_name
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_a_new_disk_does_not_get_the_id_that_a_late_delete_names():
     fleet = Fleet(ids_are_names=True)
     fleet.done(RegisterVolumes((wanted(external_id="v"),)))
@@ -147,6 +149,7 @@ def test_a_new_disk_does_not_get_the_id_that_a_late_delete_names():
     assert fleet.create().external_id != "v"
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_a_recovery_ends_a_delete_and_bars_its_disk_because_its_call_may_be_on_its_way():
     fleet, disk, _ = with_snapshot()
     id = fleet.begun(DELETE)

@@ -92,6 +92,7 @@ def test_a_repository_from_the_lost_part_of_the_log_goes_on_with_its_volume(flee
     assert (len(fleet.place.folders), clusters(fleet)) == (1, ["", ""])
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_a_namespace_that_is_made_again_does_not_own_the_former_backups(fleet):
     fleet.done(PutNamespace("lab"))
     fleet.create(namespace="lab")

@@ -1,5 +1,7 @@
 """Health reports the backups that vanish before their time, and no others."""
 
+import pytest
+
 from tests.registry.core.volume_backups.saving_fleet import SavingFleet
 from volstore.registry.core.lifecycle.commands import DeleteVolume
 from volstore.registry.core.volume_backups.commands import (
@@ -40,6 +42,7 @@ def test_a_backup_that_comes_back_or_was_deleted_is_no_loss(fleet):
     assert (fleet.finish(CHECK).state, fleet.problems()) == ("done", [])
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_the_loss_of_a_deleted_volumes_last_backup_stays_with_the_target(fleet):
     saved(fleet, 1).backups.clear()
     fleet.finish(DeleteVolume("default", "v"))

@@ -140,6 +140,7 @@ def test_after_a_recovery_no_job_begins_until_the_target_was_read(fleet):
         assert "hasn't been read yet" in fleet.do(command).text
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_a_backup_that_a_delete_may_have_harmed_is_not_restored(fleet):
     _, harmed = (fleet.save(content) for content in "ab")
     fleet.finish(DeleteVolume(*KEY))

@@ -43,6 +43,7 @@ def test_other_jobs_give_way_and_are_repeated(other, level):
     assert {fleet.operation(id).state for id in (running, waiting, restore.id)} == {"done"}
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_a_revert_that_lacks_a_file_changes_nothing_and_leaves_the_rest(fleet):
     fleet.save("monday")
     fleet.write("tuesday")

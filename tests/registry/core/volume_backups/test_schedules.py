@@ -274,6 +274,7 @@ def test_a_backup_leaves_the_list_before_it_is_deleted(fleet):
     assert len(folder.backups) == 1
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_a_failed_delete_of_a_deleted_volumes_backups_is_reported_and_repeated(fleet, monkeypatch):
     monkeypatch.setattr(catalogue, "WEEK", 10 * MINUTE)
     fleet.save("data")

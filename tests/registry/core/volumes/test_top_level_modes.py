@@ -104,6 +104,7 @@ def test_which_changes_could_send_the_stored_secrets_to_another_server(changes, 
     )
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_a_register_neither_resizes_a_disk_that_was_made_here_nor_takes_one_that_is_being_deleted():
     fleet = Fleet()
     made = fleet.create()

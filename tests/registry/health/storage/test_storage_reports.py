@@ -224,6 +224,7 @@ def test_only_a_disk_that_the_list_must_have_counts_as_gone(local):
     assert list(of_volumes_storage(site.state, site.storages(), site.volume("db"))) == [problem]
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_a_disk_that_is_being_deleted_and_an_incomplete_list_raise_no_alarm(site):
     site.driver.disks.pop(site.create("v").external_id)
     site.board.tell(("p", "n1"), Report("/srv", "1f", contents=Contents({}, {}, 0)), site.now)

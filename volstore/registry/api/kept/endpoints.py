@@ -29,6 +29,7 @@ from volstore.registry.api.volumes.endpoints import MISSING_ID
 from volstore.registry.api.volumes.other_disks import used_bytes
 from volstore.registry.core.acl.callers import WRITE_VOLUME
 from volstore.registry.core.attachments.reach import has_no_host
+from volstore.registry.core.classes.use import class_of
 from volstore.registry.core.conditions.traits import time_in_bin
 from volstore.registry.core.facts.values import protects
 from volstore.registry.core.kept import bin, snapshot_sources
@@ -57,7 +58,8 @@ class KeptVolumeView(View):
     - `OperationID` is the operation that is destroying the disk, and `Error` says why the last try didn't destroy it.
     - `Damaged` says that a delete of the disk was begun, so files may be missing.
     - `CanDelete` is false if the plugin can never delete the disk.
-    - `KeepDeleted` is how long a delete would now leave the disk in the bin. It is empty if a delete would destroy it.
+    - `TimeInBin` is how long a delete would now leave the disk in the bin. It is empty if a delete would destroy it.
+    - `KeepDeleted` is that time if the volume's class sets it, and is empty for a volume without a class.
     - `Lost` says that the disk is replicated, and that both of its hosts have left the cluster.
     - `Meta` has the volume's labels, and is absent if it has none.
     - `UsedBytes` is the space that the disk takes, or null if its plugin doesn't say.
@@ -82,6 +84,7 @@ class KeptVolumeView(View):
     plugin_id: str
     protected: bool
     time: int
+    time_in_bin: str
     used_bytes: int | None
     why: str
 
@@ -93,6 +96,7 @@ def _view(
     deletes: Callable[[State, str], bool] = lifecycle_volumes.plugin_deletes,
 ) -> KeptVolumeView:
     disk, destruction = state.lifecycle.disks.get(row.disk), bin.destruction_of(state, *row.disk)
+    keep = "" if row.in_bin else go_duration(time_in_bin(state, row.volume))
     return KeptVolumeView(
         can_delete=deletes(state, row.volume.plugin_id),
         capacity=row.volume.capacity,
@@ -104,7 +108,7 @@ def _view(
         external_id=row.volume.external_id,
         id=row.volume.id,
         in_bin=row.in_bin,
-        keep_deleted="" if row.in_bin else go_duration(time_in_bin(state, row.volume)),
+        keep_deleted="" if class_of(state, row.volume) is None else keep,
         lost=state.replicas.of(row.volume) is not None and has_no_host(state, row.volume),
         meta=row.volume.meta or UNSET,
         modify_index=row.modify_index,
@@ -113,6 +117,7 @@ def _view(
         plugin_id=row.volume.plugin_id,
         protected=protects(state, row.volume, row.facts),
         time=row.date,
+        time_in_bin=keep,
         used_bytes=used,
         why=row.why,
     )

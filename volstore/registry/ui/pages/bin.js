@@ -10,7 +10,7 @@ import { labels, namespaceTag, section, stateOf } from '../parts/pieces.js'
 import { ago, local } from '../parts/time_ago.js'
 import { withDenials } from '../rights.js'
 import { bytes, counted, period } from '../words.js'
-import { DESPITE_SNAPSHOTS } from './lifecycle_actions.js'
+import { DESPITE_SNAPSHOTS, keepOf } from './lifecycle_actions.js'
 
 /** @typedef {import('../answers.js').KeptVolumeView & {denied: string}} Row */
 
@@ -60,15 +60,15 @@ const destroy = (row) =>
       h(
         'b',
         {},
-        row.KeepDeleted
-          ? `It stays in the bin for ${period(row.KeepDeleted)}. Then all its data are destroyed.`
+        keepOf(row)
+          ? `It stays in the bin for ${period(keepOf(row))}. Then all its data are destroyed.`
           : 'Its data are destroyed now. This can’t be undone.',
       ),
     ],
     options: [DESPITE_SNAPSHOTS],
     does: 'Delete disk',
     typed: row.ID,
-    about: { ...same(row), KeepDeleted: row.KeepDeleted },
+    about: { ...same(row), KeepDeleted: keepOf(row) },
     act: ({ despite }, write) =>
       send(write, row, row.InBin ? 'bin' : 'kept', 'DELETE', { despite_snapshots: despite, detach: true }),
   })

@@ -13,7 +13,7 @@ import { OWN, sameVolume, writeIf } from '../parts/conditions.js'
 import { namespaceTag, stateOf } from '../parts/pieces.js'
 import { draw, show } from '../showing.js'
 import { bytes, counted, period } from '../words.js'
-import { beginSnapshot, DESPITE_SNAPSHOTS, snapshotName, timeInName } from './lifecycle_actions.js'
+import { beginSnapshot, DESPITE_SNAPSHOTS, keepOf, snapshotName, timeInName } from './lifecycle_actions.js'
 import { scheduleFields, scheduleSetter } from './schedules.js'
 import { setProtected } from './volume_actions.js'
 
@@ -148,7 +148,7 @@ async function timeInBin(volume) {
   if ([present.ReadClaims, present.WriteClaims, present.PastClaims].some((claims) => Object.keys(claims).length)) {
     throw new Error('It is in use.')
   }
-  return facts.KeepDeleted
+  return keepOf(facts)
 }
 
 /** @param {FoundVolume} volume @param {{value?: string, error?: Error}} plan @returns {State} */

@@ -208,6 +208,12 @@ export const DESPITE_SNAPSHOTS = {
   skips: 'Some plugins destroy the snapshots of a disk with it. With such a plugin, the delete needs this.',
 }
 
+/**
+ * How long a delete leaves the disk in the bin. A server of 0.8 has no `TimeInBin`, and only a class gives it a bin.
+ * @param {{KeepDeleted: string, TimeInBin?: string}} shown
+ */
+export const keepOf = (shown) => shown.TimeInBin ?? shown.KeepDeleted
+
 /** @param {Volume} volume @param {boolean} held @param {string} keep Its time in the bin; empty without a bin. */
 export function destroy(volume, held, keep) {
   confirm({

@@ -6,7 +6,7 @@ import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
 import { sameVolume } from '../parts/conditions.js'
 import { allocationsOf, short } from '../words.js'
-import { destroy, grow, takeSnapshot } from './lifecycle_actions.js'
+import { destroy, grow, keepOf, takeSnapshot } from './lifecycle_actions.js'
 
 /** @typedef {import('../answers.js').AttachedVolumeView} Volume */
 /** @typedef {import('../answers.js').ClaimView} Claim */
@@ -32,7 +32,7 @@ export function volumeActions(volume, denied, facts, hasSnapshots = true, canDel
     action('Change', why, () => (location.hash = to(['register', volume.Namespace, volume.ID]))),
     facts && action(facts.Protected ? 'Unprotect' : 'Protect', denied[WRITE] ?? '', () => protect(volume, facts)),
     action('Deregister', denied[WRITE] || guarded, () => deregister(volume, held)),
-    canDelete && action('Delete', why || guarded, () => destroy(volume, held, facts?.KeepDeleted ?? ''), 'careful'),
+    canDelete && action('Delete', why || guarded, () => destroy(volume, held, facts ? keepOf(facts) : ''), 'careful'),
   ]
 }
 
