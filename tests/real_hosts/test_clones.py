@@ -54,3 +54,23 @@ def test_a_clone_mounts_nothing_and_leaves_without_its_host(lab):
     clone.shut_down()
     assert "ready" in typed(s1, "volstore node status")
     typed(h1, "volstore unmount files; volstore mount files /srv/files")
+
+
+def test_a_servers_clone_starts_only_after_the_printed_step(lab):
+    s1 = lab.host("s1")
+    typed(s1, "volstore setup server; systemctl restart volstore")
+    clone = clone_of(s1, "clone")
+    s1.power_cut()
+    clone.boot()
+    clone.sh("systemctl stop volstore")
+    # These hosts have no firmware, so the unit's credential gets another file in its place.
+    for uuid in "first", "second":
+        clone.sh(f"mkdir -p /etc/systemd/system/volstore.service.d; umask 077; echo {uuid} >/root/uuid")
+        clone.write(
+            "/etc/systemd/system/volstore.service.d/uuid.conf", "[Service]\nLoadCredential=product_uuid:/root/uuid\n"
+        )
+        clone.sh("systemctl daemon-reload; systemctl reset-failed volstore")
+        is_started = clone.run("systemctl restart volstore").returncode == 0
+        assert is_started == (uuid == "first")
+    cure = until(lambda: re.search("from another machine[^`]*`(.*?)`", clone.journal("volstore")), "the refusal")[1]
+    clone.sh(f"{cure}; systemctl restart volstore; grep -q second /var/lib/volstore/data/machine")

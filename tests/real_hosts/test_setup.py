@@ -1,5 +1,6 @@
 """The manual's way to a real cluster: four commands on four hosts, and a container with a volume."""
 
+import json
 import re
 from concurrent.futures import ThreadPoolExecutor
 
@@ -8,6 +9,11 @@ from tests.real_hosts.helpers import as_after_pip, typed
 from tests.real_hosts.lab import until
 
 _CLASS = """echo 'class "default" { plugin_id = "dir" }' | volstore class apply -"""
+
+
+def _timer_backups(server):
+    nodes = json.loads(server.sh("unset VOLSTORE_ADDR; volstore operator health --json || true"))["Nodes"]
+    return [one["Name"] for one in nodes if one["Node"] and one["Node"]["timer_backup"]]
 
 
 def test_four_commands_lead_to_a_container_with_a_volume(lab):
@@ -66,6 +72,10 @@ def test_four_commands_lead_to_a_container_with_a_volume(lab):
     for server in (s1, s3):
         server.sh("systemctl is-active volstore-backup.timer && systemctl start volstore-backup")
         assert "Sealed" in typed(server, "volstore operator backup inspect $(ls /var/lib/volstore-backups/* | tail -1)")
+    until(lambda: len(_timer_backups(s1)) == 2, "the servers see their timers' files from inside their sandboxes")
+    for server in (s1, s3):
+        server.sh("systemctl mask --now volstore-backup.timer")
+    until(lambda: not _timer_backups(s1), "the servers know that the timers are masked")
 
     # A server renews its certificate inside its sandbox.
     before = s3.sh("cat /var/lib/volstore/tls/server.pem")

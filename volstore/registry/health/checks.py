@@ -192,7 +192,12 @@ CHECKS = [
     ),
     Check(lambda seen: began_empty.notices(seen.state, seen.now), _of_no_volume, only_notices=True),
     Check(lambda seen: registry_backups.withheld(seen.state, seen.servers), _of_no_volume),
-    Check(lambda seen: registry_backups.without_backup(seen.state, seen.servers), _of_no_volume, only_notices=True),
+    Check(lambda seen: registry_backups.stopped(seen.servers, seen.now / 1e9), _of_no_volume),
+    Check(
+        lambda seen: registry_backups.without_backup(seen.state, seen.servers, seen.now / 1e9),
+        _of_no_volume,
+        only_notices=True,
+    ),
 ]
 """Causes come before their effects."""
 

@@ -870,6 +870,7 @@ export interface ServerStatus {
   reload_fault: string
   authorities: string[]
   authority: string
+  timer_backup: number | null
 }
 
 export interface ServerView {

@@ -1,5 +1,7 @@
 """What health says about registry backups, and about a cluster that notifies nobody."""
 
+import time
+
 import pytest
 
 from tests.problems import seen
@@ -13,8 +15,11 @@ from volstore.registry.core.notify.commands import SetReceivers
 from volstore.registry.core.restores.commands import NoteRecovery
 from volstore.registry.core.standbys.commands import JoinQueue
 from volstore.registry.health import checks
+from volstore.registry.health.servers import registry_backups
 from volstore.registry.health.servers.problems import Report
 from volstore.registry.health.servers.status import BackupSchedule
+
+HOUR = 3600
 
 
 def kinds(fleet, **of_server):
@@ -27,13 +32,36 @@ def test_a_registry_backup_is_missed_only_while_a_volume_has_no_backups_of_its_o
     assert "no-registry-backup" not in kinds(fleet)
     fleet.create()
     assert "no-registry-backup" in kinds(fleet)
-    assert "no-registry-backup" not in kinds(fleet, last_backup=1.0)
+    assert "no-registry-backup" not in kinds(fleet, last_backup=time.time() - 47 * HOUR)
+    assert "no-registry-backup" in kinds(fleet, last_backup=time.time() - 49 * HOUR)
     fleet.set_up()
     assert "no-registry-backup" not in kinds(fleet)
     fleet.done(SetFacts("default", "v", {"backup_schedule": "off"}))
     assert "no-registry-backup" in kinds(fleet)
     fleet.save("rows")
     assert "no-registry-backup" not in kinds(fleet)
+
+
+@pytest.mark.parametrize(
+    ("servers", "has_stopped"),
+    [
+        ([{"timer_backup": 97.1 * HOUR}], False),
+        ([{"timer_backup": 96.9 * HOUR}], True),
+        ([{"timer_backup": 0.0, "last_backup": 100 * HOUR}], True),
+        ([{"timer_backup": 0.0, "started": 99.9 * HOUR}], False),
+        ([{"timer_backup": 0.0}, {"timer_backup": 99 * HOUR}], False),
+        ([{"timer_backup": 0.0}, {"schedule": BackupSchedule("/b", 24 * HOUR, 0, last=80 * HOUR)}], False),
+        ([{"timer_backup": 0.0}, {"schedule": BackupSchedule("/b", HOUR, 0, last=80 * HOUR)}], True),
+        ([{"last_backup": HOUR}], False),
+    ],
+)
+def test_the_timers_have_stopped_if_none_has_stored_a_file_for_three_hours(servers, has_stopped):
+    found = registry_backups.stopped([status("s", **fields) for fields in servers], 100 * HOUR)
+    assert len(list(found)) == has_stopped
+
+
+def test_stopped_timers_are_a_problem_of_the_cluster():
+    assert "registry-backups-stopped" in kinds(Machine(), timer_backup=0.0, started=1.0)
 
 
 def test_a_registry_without_node_agents_is_told_that_it_has_no_backup():

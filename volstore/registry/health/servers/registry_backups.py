@@ -16,9 +16,17 @@ from volstore.registry.health.wording import with_resume_flag
 NO_REGISTRY_BACKUP = declare(
     "no-registry-backup",
     NOTICE,
-    "A volume has no backups of its own, and the servers know of no registry backup.",
+    "A volume has no backups of its own, and the servers know of no registry backup of the last two days.",
     "A server from `volstore setup server` saves its first backup within ten minutes; to save it now, run "
     "`systemctl start volstore-backup` there. Give other servers the setting backup_to.",
+)
+BACKUPS_STOPPED = declare(
+    "registry-backups-stopped",
+    PROBLEM,
+    "The servers' hourly timers have saved no registry backup for three hours.",
+    "On {server}, `journalctl -u volstore-backup` shows why, and `systemctl start volstore-backup.timer "
+    "volstore-backup` saves a backup. If you have other backups, run `systemctl mask --now volstore-backup.timer` on "
+    "each server.",
 )
 NEEDS_KEY = declare(
     "registry-backup-needs-key",
@@ -31,16 +39,36 @@ BACKUPS_PAUSED = declare(
 )
 
 
-def without_backup(state: State, servers: Sequence[ServerStatus]) -> Iterator[Problem]:
+_OVERDUE, _RECENT = 3 * 3600, 48 * 3600
+"""In seconds, these are the ages from which the timers count as stopped, and up to which any backup counts."""
+_FIRST_WITHIN = 20 * 60
+"""A host that was off has so many seconds to save a backup."""
+
+
+def stopped(servers: Sequence[ServerStatus], now: float) -> Iterator[Problem]:
+    """One timer that works is enough, and so are the leader's backups into backup_to."""
+    timed = [server for server in servers if server.timer_backup is not None]
+    if not any(now - (server.started or 0) > _FIRST_WITHIN for server in timed):
+        return
+    scheduled = [server.schedule for server in servers if server.schedule is not None]
+    if any(now - (schedule.last or 0) <= schedule.every + _OVERDUE for schedule in scheduled):
+        return
+    if now - max(server.timer_backup or 0 for server in timed) > _OVERDUE:
+        text = "the hourly registry backups have stopped: no server has saved one for over three hours"
+        yield Problem(BACKUPS_STOPPED, text, server=timed[0].name if len(timed) == 1 else "")
+
+
+def without_backup(state: State, servers: Sequence[ServerStatus], now: float) -> Iterator[Problem]:
     """A volume that has backups of its own comes back with its settings, and so needs no registry backup."""
-    if not servers or any(server.schedule or server.last_backup for server in servers):
+    if not servers or any(server.schedule or now - (server.last_backup or 0) <= _RECENT for server in servers):
         return
     if state.volume_backups.is_used:
         key = next(iter(_UNSAVED.groups(state).get(True, ())), None)
     else:
         key = state.oldest_volume()
     if key is not None:
-        text = f"the registry has no backup, and volume {label(key)} has none of its own"
+        recent = "recent " if any(server.last_backup for server in servers) else ""
+        text = f"the registry has no {recent}backup, and volume {label(key)} has none of its own"
         yield Problem(NO_REGISTRY_BACKUP, text)
 
 

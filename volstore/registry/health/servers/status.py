@@ -84,6 +84,8 @@ class ServerStatus:
     - `data_key` and `backup_key` name the keys that encrypt its files and its backups, and are "" without a key.
     - `last_backup` is when it last made a backup of the current state, or None if it never has.
       `schedule` is None unless backup_to is set.
+    - `timer_backup` is the date of the newest file of its host's volstore-backup.timer, or 0 if there is no such file.
+      It is None if that timer has never run, or is masked.
     - `advertised` is the Raft address with which it was started; the log may have another. `listens` is its raft_addr,
       and `started` is when its process began.
     - `safeguards` has the state of each safeguard that the other fields don't cover, under the name of its setting. The
@@ -143,3 +145,4 @@ class ServerStatus:
     reload_fault: str = ""
     authorities: tuple[str, ...] = ()
     authority: str = ""
+    timer_backup: float | None = None
