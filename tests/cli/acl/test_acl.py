@@ -115,6 +115,7 @@ async def test_a_policy_and_its_token_go_through_their_lives(
     write("read.hcl", RULES)
     applied = await cli("acl", "policy", "apply", "-description", "to look", "readers", "read.hcl")
     assert (applied.code, applied.stdout) == (0, 'Successfully wrote "readers" ACL policy!\n')
+    assert (await cli("acl", "policy", "apply", "readers", "read.hcl")).code == 0  # The description stays.
     assert (await cli("acl", "policy", "list")).stdout == "Name     Description\nreaders  to look\n"
     info = await cli("acl", "policy", "info", "readers")
     assert "Name        = readers\nDescription = to look\n" in info.stdout
