@@ -22,7 +22,7 @@ from volstore.registry.core.facts.commands import RegisterWithFacts
 from volstore.registry.core.facts.values import advice, own_facts
 from volstore.registry.core.history.changes import BINNED, DELETED
 from volstore.registry.core.history.table import RESTORES
-from volstore.registry.core.kept.commands import RestoreVolume, has_secrets, meant_by, taker
+from volstore.registry.core.kept.commands import RestoreVolume, has_secrets, meant_by
 from volstore.registry.core.kept.rows import DamagedVolume, KeptVolume
 from volstore.registry.core.rules import Refusal
 from volstore.registry.core.state import State
@@ -31,6 +31,8 @@ from volstore.registry.core.volumes import labels
 from volstore.registry.core.volumes.commands import (
     RegisterVolumes,
 )
+from volstore.registry.core.volumes.merging import second_id_refusal
+from volstore.registry.core.volumes.registration import NO_OTHER_ID
 from volstore.registry.core.volumes.rows import Volume, dates, given_empty, is_top_level, registered_modes
 from volstore.registry.health.volumes.ways_back import can_swap, ways_back
 from volstore.registry.http import toolkit as http
@@ -188,6 +190,8 @@ async def _from_the_log(
     register = replace(_registering(row), failover={key: failover} if failover else {})
     await _ask_for_the_disk(call, register)
     _refuse_a_second_id(call.service.registry.state, row)
+    # Another restore or a register may take the disk before this command is applied.
+    register = replace(register, empty={key: (*given_empty(row), NO_OTHER_ID)})
     try:
         done = await http.commit(_with_its_key(call), RegisterWithFacts(register, {key: facts}) if facts else register)
     except http.Refused as refused:
@@ -201,11 +205,8 @@ def _refuse_a_second_id(state: State, row: Volume) -> None:
     """Raise ApiError if the volume's disk has gone on under another ID, which is registered, kept or in the bin."""
     if not row.external_id or state.volume(row.namespace, row.id) is not None:
         return
-    if (other := taker(state, row)) is not None:
-        which = f"volume {other.id}" if other.namespace == row.namespace else "a volume of another namespace"
-        raise ApiError(
-            409, f"the disk of volume {row.id} is registered as {which} now, and a restore adds no second ID"
-        )
+    if refusal := second_id_refusal(state, row):
+        raise ApiError(refusal.status, refusal.text)
     for kept in state.kept.on_disk(row.plugin_id, row.external_id):
         if kept.namespace == row.namespace and kept.volume.id != row.id:
             restore = advice("volume restore", kept.volume, **{"as": row.id, "disk": row.external_id})
