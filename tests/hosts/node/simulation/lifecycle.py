@@ -5,6 +5,7 @@ the node agents: tests/hosts/node/lifecycle/ has their side.
 """
 
 from collections import Counter
+from unittest.mock import patch
 
 from msgspec.structs import replace
 
@@ -14,6 +15,7 @@ from tests.registry.core.lifecycle.driver import Driver, Refused
 from tests.registry.core.lifecycle.fleet import ABLE, wanted
 from volstore.hosts.node.reconcile.paths import VolumeKey
 from volstore.registry.api.lifecycle.work import args_of, result_of
+from volstore.registry.core.kept import bin
 from volstore.registry.core.lifecycle.commands import (
     CreateVolumes,
     DeleteSnapshot,
@@ -39,6 +41,11 @@ class LifecycleWorld(World):
         self._tried = set()
         self.later(1.0, self._change)
         self.later(1.0, self._execute)
+
+    def run(self, seconds):
+        """Deletes skip the bin, as in a class without one, because a day there would outlast the run."""
+        with patch.object(bin, "A_DAY", 0):
+            return super().run(seconds)
 
     def _told(self, computer):
         told = super()._told(computer)

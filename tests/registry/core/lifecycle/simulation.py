@@ -50,6 +50,7 @@ class World(Fleet):
     def __init__(self, seed, favoured=()):
         self.favoured = favoured
         self.draw = draw = Random(seed)
+        self._time_in_bin = seed % 2 * 600 * 10**9
         self.twin = Machine()
         self.local, self.restores = self._has("local", 0.4), self._has("restores", 0.6)
         quirks = {name: self._has(name, 0.45) for name in _QUIRKS} | {"is_busy": "is_busy" in favoured or seed % 3 == 2}
@@ -231,8 +232,9 @@ class World(Fleet):
         self.witness.check_at_rest()
 
     def run(self, steps=250):
-        """A day in the bin would outlast the run, so a volume without a class stays there for ten minutes."""
-        with patch.object(bin, "A_DAY", 600 * 10**9):
+        """A day in the bin would outlast the run, so a volume without a class stays there for ten minutes. With every
+        second seed it skips the bin, as in a class without one, so that new disks get the IDs of deleted disks."""
+        with patch.object(bin, "A_DAY", self._time_in_bin):
             return self._run(steps)
 
     def _run(self, steps):

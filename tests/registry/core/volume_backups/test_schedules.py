@@ -239,6 +239,7 @@ def test_bad_settings_are_refused(fleet, values):
     assert fleet.do(SetFacts("default", "v", values)).status == 400
 
 
+@pytest.mark.usefixtures("no_bin")
 def test_a_new_volume_of_the_same_name_neither_prunes_nor_hides_the_old_backups(often):
     for content in "abcd":
         often.save(content)
