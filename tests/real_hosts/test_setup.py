@@ -7,12 +7,14 @@ from concurrent.futures import ThreadPoolExecutor
 from tests.invitations import on_a_terminal, with_tokens
 from tests.real_hosts.helpers import as_after_pip, typed
 from tests.real_hosts.lab import until
+from volstore.registry.health.problem import KINDS
+from volstore.registry.health.servers.registry_backups import BACKUPS_STOPPED
 
 _CLASS = """echo 'class "default" { plugin_id = "dir" }' | volstore class apply -"""
 
 
 def _timer_backups(server):
-    nodes = json.loads(server.sh("unset VOLSTORE_ADDR; volstore operator health --json || true"))["Nodes"]
+    nodes = json.loads(server.sh("unset VOLSTORE_ADDR; volstore operator health --json 2>/dev/null || true"))["Nodes"]
     return [one["Name"] for one in nodes if one["Node"] and one["Node"]["timer_backup"]]
 
 
@@ -74,7 +76,8 @@ def test_four_commands_lead_to_a_container_with_a_volume(lab):
         assert "Sealed" in typed(server, "volstore operator backup inspect $(ls /var/lib/volstore-backups/* | tail -1)")
     until(lambda: len(_timer_backups(s1)) == 2, "the servers see their timers' files from inside their sandboxes")
     for server in (s1, s3):
-        server.sh("systemctl mask --now volstore-backup.timer")
+        server.sh(re.findall("`(.*?)`", KINDS[BACKUPS_STOPPED].cure)[-1])
+    typed(s3, "volstore setup server; test -L /etc/systemd/system/volstore-backup.timer")
     until(lambda: not _timer_backups(s1), "the servers know that the timers are masked")
 
     # A server renews its certificate inside its sandbox.

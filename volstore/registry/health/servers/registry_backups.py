@@ -25,8 +25,8 @@ BACKUPS_STOPPED = declare(
     PROBLEM,
     "The servers' hourly timers have saved no registry backup for three hours.",
     "On {server}, `journalctl -u volstore-backup` shows why, and `systemctl start volstore-backup.timer "
-    "volstore-backup` saves a backup. If you have other backups, run `systemctl mask --now volstore-backup.timer` on "
-    "each server.",
+    "volstore-backup` saves a backup. If you have other backups, run `systemctl stop volstore-backup.timer; rm -f "
+    "/etc/systemd/system/volstore-backup.timer; systemctl mask volstore-backup.timer` on each server.",
 )
 NEEDS_KEY = declare(
     "registry-backup-needs-key",
