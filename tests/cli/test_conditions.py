@@ -68,7 +68,7 @@ async def test_the_question_names_the_bin_of_a_volume_without_a_class(run, meanw
     asked = []
     monkeypatch.setattr("click.confirm", lambda question, err: asked.append(question) or True)
     assert "Successfully deleted" in await run("delete db")
-    assert asked == ['Delete volume "db" with its data? It stays in the bin for 1d.']
+    assert asked == ['Delete volume "db" with its data? It stays in the bin for 24h.']
 
 
 async def test_a_disk_that_was_in_use_again_is_not_destroyed(run, cluster, meanwhile, server):

@@ -1,5 +1,7 @@
 """The checks of full volumes and the notices, and what each reader sees of them."""
 
+import time
+
 import pytest
 from msgspec.structs import replace
 
@@ -75,7 +77,7 @@ def test_many_volumes_share_one_notice_which_the_released_fields_lack():
 
 
 def test_a_registry_without_hosts_has_no_notices_once_it_has_a_backup():
-    machine, own = Machine(), status("s1", peers=PEERS[:1], last_backup=1.0)
+    machine, own = Machine(), status("s1", peers=PEERS[:1], last_backup=time.time())
     machine.done(put_node(node("n1", node_plugins={"p": fingerprint()})))
     machine.register(volume("v"))
     assert list(of_cluster(seen(machine.state, asked=own, reports=[Report("s1", own)]))) == []
