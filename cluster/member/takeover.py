@@ -51,18 +51,18 @@ class Takeover:
             tuple(one.name for one in others if succession.obstacle(one) == TAKES_NO_CALLS),
         )
 
-    async def run(self, cluster_id: str, names: Collection[str], first: bytes, deadline: float) -> None:
+    async def run(self, cluster_id: str, names: Collection[str], overrides: str, first: bytes, deadline: float) -> None:
         """Take over from the cluster `cluster_id`, with the survivors `names`, and wait for the successor's leader.
 
-        `first` is a batch that tells the state machine of the loss. If that cluster was replaced already, this only
-        waits. Raises LogError.
+        `overrides` is the ID of the cluster that has stopped this member, or "". `first` is a batch that tells the
+        state machine of the loss. If the cluster was replaced already, this only waits. Raises LogError.
         """
         host, succession = self._host, self._succession
         async with self._lock:
             if not self._has_replaced(cluster_id):
                 found = await self.survivors()
                 if not self._has_replaced(cluster_id):
-                    self._check(found, cluster_id, names)
+                    self._check(found, cluster_id, names, overrides)
                     self._begin(names, first)
         await host.conditions.until(
             lambda: cluster_id in succession.replaced and host.engine.leader is not None,
@@ -74,13 +74,15 @@ class Takeover:
         descent = self._host.engine.configuration.descent
         return cluster_id in (*self._succession.replaced, *(descent.replaced if descent is not None else ()))
 
-    def _check(self, found: Survivors, cluster_id: str, names: Collection[str]) -> None:
+    def _check(self, found: Survivors, cluster_id: str, names: Collection[str], overrides: str) -> None:
         host, name = self._host, self._succession.who.name
         own = host.engine.configuration.member(name)
         if found.obstacle:
             raise LogError(found.obstacle)
         if found.cluster_id != cluster_id or {one.name for one in found.answering} != set(names):
             raise LogError("other servers answer than a moment ago: look at them again")
+        if overrides != ("" if (other := self._succession.stopped_by) is None else other.descent.cluster_id):
+            raise LogError("another cluster has taken over meanwhile: look at the servers again")
         if found.answering[0].name != name:
             raise LogError(f"{found.answering[0].name} has a later log than {name} now: try again")
         if own is None or own.address != host.options.advertise:

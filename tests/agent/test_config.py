@@ -74,6 +74,7 @@ EXAMPLES: dict[str, tuple[str, str, Any]] = {
     "event_buffer_bytes": ("1MiB", '"1MiB"', 1 << 20),
     "join": ("127.0.0.1:80,http://b:4646/", '["127.0.0.1:80", "b:4646"]', ("127.0.0.1:80", "b:4646")),
     "join_unguarded": ("true", "true", True),
+    "learner": ("true", "true", True),
     "http_names": ("a.example,b", '["a.example", "b"]', ("a.example", "b")),
     "min_heartbeat_ttl": ("1s", '"1s"', 1.0),
     "heartbeat_grace": ("2s", '"2s"', 2.0),

@@ -121,7 +121,9 @@ def _settings(settings: Iterable[Setting]) -> str:
 
 def _metrics() -> list[Metric]:
     """Those of a leader with TLS, a backup, a follower, node agents, copies and requests, so that each has a series."""
-    follower = PeerView(ServerView("s2", "", "", "", "", False, True, "alive"), lag=0, last_contact=0.0)
+    follower = PeerView(
+        ServerView("s2", "", "", "", "", False, True, "alive"), lag=0, last_contact=0.0, lag_seconds=0.0
+    )
     leader = ServerStatus(
         "s1", "", "", "leader", 1, "s1", 1, 1, 1, 1, 0, 1, "", 0, 0, 0, "", (follower,), last_backup=0
     )

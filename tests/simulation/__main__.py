@@ -7,6 +7,7 @@ import time
 from tests.simulation.hunt import hunt, replay, until
 from tests.simulation.reads import draw_reads
 from tests.simulation.run import draw_plan
+from tests.simulation.sites import draw_sites
 
 
 def main() -> int:
@@ -18,8 +19,9 @@ def main() -> int:
     parser.add_argument("--first", type=int, default=1, help="the first of --seeds (default 1)")
     parser.add_argument("--jobs", type=int, default=1, help="processes (default 1)")
     parser.add_argument("--reads", action="store_true", help="short runs with many reads, elections and new members")
+    parser.add_argument("--sites", action="store_true", help="runs with learners, switches and takeovers")
     asked = parser.parse_args()
-    draw = draw_reads if asked.reads else draw_plan
+    draw = draw_reads if asked.reads else draw_sites if asked.sites else draw_plan
     if asked.seed is not None:
         return replay(draw, asked.seed)
     if asked.seeds is not None:

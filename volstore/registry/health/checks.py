@@ -27,6 +27,7 @@ from volstore.registry.health.servers import problems as server_problems
 from volstore.registry.health.servers import registry_backups
 from volstore.registry.health.servers.lost_servers import of_lost_servers
 from volstore.registry.health.servers.notifications import of_notifications
+from volstore.registry.health.servers.sites import of_sites
 from volstore.registry.health.servers.status import ServerStatus, ServerView
 from volstore.registry.health.servers.versions import of_versions
 from volstore.registry.health.services import automatic
@@ -99,6 +100,7 @@ def _key(volume: Volume) -> Key:
 
 CHECKS = [
     Check(lambda seen: server_problems.judge(seen.asked, seen.reports).problems if seen.asked else ()),
+    Check(lambda seen: of_sites(seen.asked, seen.reports), _of_no_volume),
     Check(lambda seen: of_lost_servers(seen.state, seen.asked), _of_no_volume),
     Check(lambda seen: of_clones(seen.state, seen.now), _of_no_volume),
     Check(lambda seen: writers.of_disks(seen.state), lambda seen, volume: writers.of_volume(seen.state, volume)),

@@ -427,6 +427,15 @@ export interface FingerprintView {
   UpdateTime: string
 }
 
+export interface FormerView {
+  name: string
+  address: string
+  settled: boolean
+  answers: boolean
+  retired: boolean
+  obstacle: string
+}
+
 export interface FoundVolumeView {
   AccessMode: string
   AccessModes: string[]
@@ -686,6 +695,12 @@ export interface OperationView {
   VolumeID: string
 }
 
+export interface OtherCluster {
+  cluster_id: string
+  servers: string[]
+  is_rival: boolean
+}
+
 export interface OverviewView {
   Class: string
   Comparison: ComparisonView | null
@@ -722,6 +737,7 @@ export interface PeerView {
   snapshot_progress: number | null
   refused: string
   obstacle: string
+  lag_seconds: number | null
 }
 
 export interface PluginItem {
@@ -871,6 +887,11 @@ export interface ServerStatus {
   authorities: string[]
   authority: string
   timer_backup: number | null
+  datacenter: string
+  settings: Record<string, string>
+  former: FormerView[]
+  may_be_rehearsal: boolean
+  stopped_by: OtherCluster | null
 }
 
 export interface ServerView {
@@ -884,6 +905,8 @@ export interface ServerView {
   status: string
   machine: string[]
   answers: boolean
+  site: string
+  learner: boolean
 }
 
 export interface ServiceView {

@@ -32,6 +32,8 @@ from volstore.registry.health.wording import named_obstacle
 from volstore.registry.server.leader.duties import steps
 
 V = "default", "v"
+FIRST = 1_700_000_000_000_000
+"""The first number, which is the date of a test machine's birth in microseconds."""
 ONE, MANY = "single-node-writer", "multi-node-multi-writer"
 
 
@@ -84,16 +86,16 @@ def test_a_holder_gets_what_an_allocation_on_another_node_gets(access_mode):
 
 def test_a_second_copy_of_a_program_is_refused_unless_it_takes_over():
     machine = alone()
-    assert claim(machine) == 1
+    assert claim(machine) == FIRST
     refused = machine.do(ClaimByName(*V, "web", WRITE))
     assert refused.status == 409
-    assert "claimed by holder web with number 1 (since 2023-" in refused.text
-    assert refused.text.endswith("volstore volume release --force -- v web/1)")
+    assert f"claimed by holder web with number {FIRST} (since 2023-" in refused.text
+    assert refused.text.endswith(f"volstore volume release --force -- v web/{FIRST})")
     assert machine.do(ClaimByName(*V, "other", WRITE, take_over=True)).status == 409
 
-    assert claim(machine, take_over=True) == 2
-    assert machine.do(ReleaseByName(*V, "web", 1)).status == 404
-    assert held(machine) == held(machine.restored()) == ["web/2"]
+    assert claim(machine, take_over=True) == FIRST + 1
+    assert machine.do(ReleaseByName(*V, "web", FIRST)).status == 404
+    assert held(machine) == held(machine.restored()) == [f"web/{FIRST + 1}"]
 
 
 def test_a_refused_takeover_leaves_the_earlier_claim():
@@ -101,7 +103,7 @@ def test_a_refused_takeover_leaves_the_earlier_claim():
     claim(machine, mode=READ)
     claim(machine, "other")
     assert machine.do(ClaimByName(*V, "web", WRITE, take_over=True)).status == 409
-    assert held(machine) == ["web/1", "other/2"]
+    assert held(machine) == [f"web/{FIRST}", f"other/{FIRST + 1}"]
 
 
 def test_two_copies_that_share_a_volume_release_only_their_own_claims():
@@ -118,19 +120,23 @@ def test_another_token_must_say_that_it_takes_the_claim_away_and_the_history_nam
         put_token(machine, name, "mount")
     old, new = Caller("old"), Caller("new")
     assert do_as(machine, old, ClaimByName(*V, "web", WRITE)).status == 200
-    assert do_as(machine, new, ReleaseByName(*V, "web", 1)).status == 409
-    assert do_as(machine, new, ReleaseByName(*V, "web", 1, force=True)).status == 200
+    assert do_as(machine, new, ReleaseByName(*V, "web", FIRST)).status == 409
+    assert do_as(machine, new, ReleaseByName(*V, "web", FIRST, force=True)).status == 200
     assert do_as(machine, old, ClaimByName(*V, "web", WRITE)).status == 200
     assert do_as(machine, new, ClaimByName(*V, "web", WRITE, take_over=True)).status == 200
-    assert do_as(machine, new, ReleaseByName(*V, "web", 3)).status == 200
+    assert do_as(machine, new, ReleaseByName(*V, "web", FIRST + 2)).status == 200
 
     changes = machine.state.recorder.table.changes(V)[-5:]
     assert [(change_words(change, machine.state), who_words(change.who)) for change in changes] == [
-        ("claimed to write by holder web with number 1", "token old (old)"),
-        ("taken away from holder web with number 1", "token new (new)"),
-        ("claimed to write by holder web with number 2", "token old (old)"),
-        ("claimed to write by holder web with number 3; taken away from holder web with number 2", "token new (new)"),
-        ("released by holder web with number 3", "token new (new)"),
+        (f"claimed to write by holder web with number {FIRST}", "token old (old)"),
+        (f"taken away from holder web with number {FIRST}", "token new (new)"),
+        (f"claimed to write by holder web with number {FIRST + 1}", "token old (old)"),
+        (
+            f"claimed to write by holder web with number {FIRST + 2}; taken away from holder web with number "
+            f"{FIRST + 1}",
+            "token new (new)",
+        ),
+        (f"released by holder web with number {FIRST + 2}", "token new (new)"),
     ]
 
 
@@ -140,24 +146,24 @@ def test_nothing_else_ends_a_named_claim():
     claim(machine)
     machine.pass_(600)
     assert not any(steps(machine.state, 1.0, running=True))
-    for node_id in ("", "web/1"):
-        key = commands.ClaimKey(*V, "web/1", node_id)
+    for node_id in ("", f"web/{FIRST}"):
+        key = commands.ClaimKey(*V, f"web/{FIRST}", node_id)
         for command in (
-            commands.ReleaseClaim(*V, "web/1", READY_TO_FREE, force=True),
+            commands.ReleaseClaim(*V, f"web/{FIRST}", READY_TO_FREE, force=True),
             commands.DetachVolume(*V, node_id),
             commands.SweepClaims((key,)),
             commands.SweepClaimsOfGoneAllocations((key,)),
-            PutAllocations((allocation("web/1", client_status="complete"),)),
-            DeleteAllocation("web/1"),
+            PutAllocations((allocation(f"web/{FIRST}", client_status="complete"),)),
+            DeleteAllocation(f"web/{FIRST}"),
             DeleteNode(node_id),
             DeregisterVolume(*V, force=True),
             DeleteVolume(*V),
         ):
             machine.do(command)
-            assert held(machine) == ["web/1"], command
+            assert held(machine) == [f"web/{FIRST}"], command
     restore(machine, backup, foreign=False)
     recover(machine)
-    assert held(machine) == ["web/1"]
+    assert held(machine) == [f"web/{FIRST}"]
 
 
 @pytest.mark.parametrize("has_the_volume", [False, True])
@@ -166,13 +172,13 @@ def test_a_new_cluster_gets_the_claims_of_the_backup(has_the_volume):
     claim(lost)
     new = alone() if has_the_volume else Machine()
     restore(new, backup_of(lost), foreign=True)
-    assert held(new) == ["web/1"]
+    assert held(new) == [f"web/{FIRST}"]
     assert claim(new, take_over=True) > 10**15
 
 
 @pytest.mark.parametrize("external_id", ["", "other-disk"])
 @pytest.mark.parametrize("here", ["unknown", "registered", "deregistered"])
-@pytest.mark.parametrize("writer", ["web/1", "a1"])
+@pytest.mark.parametrize("writer", [f"web/{FIRST}", "a1"])
 def test_a_cluster_with_volumes_of_its_own_gets_the_claims_of_the_backup(external_id, here, writer):
     register = put_volumes("default", (volume("x", external_id=external_id, access_mode=ONE),))
     lost, new = alone(), alone()
@@ -254,7 +260,7 @@ def test_a_node_agent_that_comes_later_waits_for_the_holder(mode):
     assert "holder web" in named_obstacle(machine.state, [machine.volume("v")], *queue.in_the_way_of(machine.state, V))
     assert not any("node  " in problem.text for problem in of_registry(machine.state, machine.clock + 3600 * SECOND))
 
-    machine.done(ReleaseByName(*V, "web", 1))
+    machine.done(ReleaseByName(*V, "web", FIRST))
     assert standbys.states(machine) == "a:called"
     machine.done(standbys.claim("a"))
 
@@ -266,3 +272,17 @@ def test_a_full_namespace_takes_no_further_claim_but_a_takeover():
     assert quota_refusal(1, machine.state, ClaimByName(*V, "other", WRITE, take_over=True)).status == 413
     assert quota_refusal(1, machine.state, ClaimByName(*V, "web", WRITE, take_over=True)) is None
     assert quota_refusal(10**6, machine.state, ClaimByName(*V, "web", WRITE)) is None
+
+
+def test_a_successors_numbers_stay_above_those_that_its_predecessor_gives_out_later():
+    predecessor = alone()
+    successor = predecessor.restored()
+    recover(successor)
+    first = claim(successor)
+    predecessor.clock += 3600 * SECOND
+    assert claim(predecessor) < first
+
+
+def test_a_new_clusters_numbers_lie_above_those_of_an_earlier_cluster():
+    earlier = alone()
+    assert claim(earlier) == earlier.state.timers.origin // 1000

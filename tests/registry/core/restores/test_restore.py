@@ -19,7 +19,7 @@ from volstore.registry.core.store.snapshot import SnapshotReader
 def rows(data: bytes) -> list[bytes]:
     """All rows as they lie in the backup, but for those that tell of a restore."""
     reader = SnapshotReader([data])
-    telling = ("history", "restore_pause", "failover_pause", "losses")
+    telling = ("history", "restore_pause", "failover_pause", "losses", "claim_number")
     return [row for name, count in reader.header.tables for row in reader.rows(count) if name not in telling]
 
 

@@ -36,7 +36,7 @@ def test_without_a_leader_the_missing_majority_is_named() -> None:
     alone = status("s2", role="candidate", leader="")
     found = judged("s1", alone, "s3", asked=1)
     assert texts(found)[0].startswith("no server leads: 1 of 3 voters can be asked, 2 are needed. Start the other")
-    assert texts(found)[0].endswith("volstore operator recover /var/lib/volstore/data`")
+    assert "run `volstore operator promote` on a remaining server" in texts(found)[0]
     assert (found.healthy, found.tolerance) == (False, 0)
 
 

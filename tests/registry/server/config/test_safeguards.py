@@ -63,7 +63,7 @@ def test_the_multiplier_gives_way_to_any_time_that_is_set_also_on_a_server_that_
 
 def test_health_names_a_server_whose_election_time_out_is_too_short_for_another_servers_heartbeats():
     def server(name, heartbeat, election):
-        keyless = {"data_key": "", "backup_key": "", "schedule": None, "safeguards": {}}
+        keyless = {"data_key": "", "backup_key": "", "schedule": None, "safeguards": {}, "settings": {}}
         return SimpleNamespace(name=name, heartbeat_interval=heartbeat, election_timeout_min=election, **keyless)
 
     usual, patient, older = server("s2", 0.05, 0.3), server("s3", 0.05, 3), server("s4", 0, 0)

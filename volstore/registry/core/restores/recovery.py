@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from volstore.registry.core.attachments import fences
 from volstore.registry.core.attachments.rows import Loss
+from volstore.registry.core.claims import numbers
 from volstore.registry.core.failover.rows import FailoverPause
 from volstore.registry.core.lifecycle.queue import restoring
 from volstore.registry.core.restores import pause
@@ -26,6 +27,8 @@ index is used twice."""
 def note(state: State, *, leaps: bool) -> None:
     ancestors = ancestors_of(state)
     begin(state, recovered=True, checked=False, leaps=leaps)
+    if state.has(levels.NUMBERS_LEAP_AT_ONCE):
+        numbers.leap(state, state.stamp)
     if state.has(levels.RESTORES_LEAVE_MACHINES) or (state.has(levels.RESTORE_PAUSE) and state.attachments.used):
         note_ancestors(state, ancestors)
         pause.begin(state, pause.RECOVERED, is_copy=True)

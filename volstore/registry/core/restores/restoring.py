@@ -137,6 +137,8 @@ def restore(state: State, backup: State, *, keep_access: bool, foreign: bool, ho
         _change_in_place(state, backup, access, news=news, foreign=foreign, hosts_checked=hosts_checked)
     after.notifications = state.notifications.after_restore(backup.notifications)
     numbers.keep_highest(after, state, backup)
+    if news and state.has(levels.NUMBERS_LEAP_AT_ONCE):
+        numbers.leap(after, state.stamp)
     safeguards.protect_again(after, protected)
     if state.has(levels.RESTORES_LEAVE_MACHINES) or after is state or knows_the_world(after):
         recovery.note_ancestors(after, ancestors)

@@ -17,7 +17,7 @@ LOST_SERVERS = declare(
 def of_lost_servers(state: State, asked: ServerStatus | None) -> Iterator[Problem]:
     """A token from after the recovery doesn't count, because a joining server gets its token before it is a member."""
     loss = state.attachments.loss
-    if asked is None or not asked.peers or loss is None or not loss.recovered:
+    if asked is None or not asked.peers or asked.stopped_by or loss is None or not loss.recovered:
         return
     servers = {
         token.name.removeprefix("server ")
@@ -25,6 +25,7 @@ def of_lost_servers(state: State, asked: ServerStatus | None) -> Iterator[Proble
         if is_a_servers(token) and not token.expiration_time and token.create_index < loss.index
     }
     lost = servers - {peer.server.name for peer in asked.peers}
+    lost -= {former.name for former in asked.former if former.answers}  # sites.py has the advice for those.
     # The host of a node that is down gets its one cure from dead_hosts.py, and that cure ends the token too.
     down = {node.name: node.id for node in state.nodes() if node.status == "down" and state.attachments.host(node.id)}
     for name in sorted(lost & down.keys()):

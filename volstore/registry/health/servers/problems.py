@@ -15,7 +15,7 @@ from volstore.common.units import format_duration
 from volstore.protocol.phrases import ADD_AGAIN
 from volstore.registry.health.problem import PROBLEM, Problem, declare
 from volstore.registry.health.servers import safeguards
-from volstore.registry.health.servers.status import PeerView, ServerStatus
+from volstore.registry.health.servers.status import OtherCluster, PeerView, ServerStatus
 
 SERVER = declare(
     "server",
@@ -29,9 +29,13 @@ _SILENT = "/silent"
 """All problems that follow from a server's silence have its name and this ending as their subject."""
 
 _IF_GONE = (
-    '. Start the other servers. If they are gone for good, follow "Two lost hosts" in docs/guides/tasks.md: on the '
-    "remaining server, run `systemctl stop volstore`, and then "
-    "`runuser -u volstore -- volstore operator recover /var/lib/volstore/data`"
+    ". Start the other servers. If they are gone, or their site is down, run `volstore operator promote` on a "
+    "remaining "
+    'server, as in "A lost majority" in docs/setups/recovery.md'
+)
+WAY_BACK = (
+    "On {}, `volstore operator diff takeover` lists the writes that only it has, and `volstore setup server --learner` "
+    "makes it a learner of the successor"
 )
 _ADD_ONE = (
     ". To add a server, run `volstore setup token create --role server`, which prints the line for the new host. For "
@@ -41,6 +45,8 @@ _MAKE_ROOM = ". Make room, but delete no file in the server's data directory"
 
 LAG = 1000
 """A member that lacks more log entries than this is reported as lagging."""
+LEARNER_LAG = 10.0
+"""A learner is reported if a takeover would lose the writes of more seconds than this."""
 SLOW_SYNC, SLOW_SYNCS = 0.1, 5
 """A disk counts as slow if SLOW_SYNCS syncs in a row each took more than SLOW_SYNC seconds."""
 SLOW_SYNC_COUNTS = 15.0
@@ -76,6 +82,8 @@ def judge(asked: ServerStatus, reports: Sequence[Report]) -> ClusterHealth:
     didn't answer. A member without a report is taken to work."""
     if not asked.peers:
         return _verdict(0, [(f"{asked.name}/member", f"{asked.name} {waiting(asked)}"), *_of_server(asked)])
+    if asked.stopped_by is not None:  # The usual advice for a cluster without a leader would do harm here.
+        return _verdict(0, [(f"{asked.name}/stopped", _stopped(asked.name, asked.stopped_by))])
     found: list[tuple[str, str]] = []
     voters = [peer.server.name for peer in asked.peers if peer.server.voter]
     said = {report.name: report.status for report in reports if report.status is not None}
@@ -116,6 +124,16 @@ def judge(asked: ServerStatus, reports: Sequence[Report]) -> ClusterHealth:
         text += _ADD_ONE if len(able) == len(voters) else ""
         found.append((next((name + _SILENT for name in voters if name in silent), "no-spare"), text))
     return _verdict(max(tolerance, 0), found)
+
+
+def _stopped(name: str, other: OtherCluster) -> str:
+    cluster = f"the cluster of {' and '.join(other.servers)}"
+    if other.is_rival:
+        return (
+            f"{name} answers no requests, because {cluster} has taken over too, and only one of the two can stay. Run "
+            "`volstore operator promote --override` on a server of the cluster that is to stay, which retires the other"
+        )
+    return f"{name} is retired and answers no requests, because {cluster} has taken over. {WAY_BACK.format(name)}"
 
 
 def _verdict(tolerance: int, found: Sequence[tuple[str, str]]) -> ClusterHealth:
@@ -265,6 +283,10 @@ def _of_peer(peer: PeerView) -> list[str]:
         return [f"{name} needs a snapshot, and the leader's last try to send it failed: {peer.obstacle}"]
     if peer.snapshot_progress is not None:
         return [f"{name} is being sent a snapshot: {peer.snapshot_progress:.0%}"]
+    if peer.server.learner:
+        lag = peer.lag_seconds or 0.0
+        late = f"the learner {name} is {format_duration(round(lag))} behind, so a takeover would lose those writes"
+        return [late] if lag > LEARNER_LAG else []
     if not peer.server.voter:
         return [f"{name} has no vote yet: it lacks {peer.lag} entries"]
     if peer.lag is not None and peer.lag > LAG:

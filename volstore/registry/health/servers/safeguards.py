@@ -29,16 +29,18 @@ def states_of(servers: Iterable[ServerStatus]) -> dict[str, dict[str, list[str]]
 
 
 def differences(servers: Collection[ServerStatus]) -> Iterator[tuple[str, str]]:
-    """Describe each safeguard in which the servers differ, and time-outs that don't fit together, as problems for the
-    cluster's health. Each text follows the name of its setting."""
+    """Describe each safeguard or setting in which the servers differ, and time-outs that don't fit together, as
+    problems for the cluster's health. Each text follows the name of its setting."""
     yield from (("election_timeout_min", text) for text in _hasty(servers))
-    for setting, states in states_of(servers).items():
+    others: dict[str, dict[str, list[str]]] = {}
+    for server in servers:
+        for setting, value in server.settings.items():
+            others.setdefault(setting, {}).setdefault(value, []).append(server.name)
+    for setting, states in (states_of(servers) | others).items():
         if len(states) > 1:
+            why = "decides how the whole cluster behaves" if setting in others else "protects only if all agree"
             sides = (f"{state or 'not set'} on {' and '.join(sorted(names))}" for state, names in states.items())
-            yield (
-                setting,
-                f"the servers differ in {setting}, which protects only if all agree: {'; '.join(sorted(sides))}",
-            )
+            yield setting, f"the servers differ in {setting}, which {why}: {'; '.join(sorted(sides))}"
 
 
 def _hasty(servers: Collection[ServerStatus]) -> Iterator[str]:

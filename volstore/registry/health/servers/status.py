@@ -8,7 +8,8 @@ from dataclasses import dataclass, field
 class ServerView:
     """A member of the cluster, as the API shows it. Addresses are HOST:PORT, and `status` is alive, failed or left.
     `machine` has marks by which the member's host is recognised. `answers` is true if the member has just answered,
-    which only the leader knows."""
+    which only the leader knows. `site` is its datacenter, or "" if it hasn't said that since this server's start.
+    `learner` is true if it stays without a vote."""
 
     name: str
     incarnation: str
@@ -20,6 +21,8 @@ class ServerView:
     status: str
     machine: frozenset[str] = frozenset()
     answers: bool = True
+    site: str = ""
+    learner: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +30,7 @@ class PeerView:
     """A member and its progress. Only the leader knows the progress, so on other servers those fields are None.
 
     - `last_contact` is in seconds.
-    - `lag` counts the log entries that the member hasn't confirmed.
+    - `lag` counts the log entries that the member hasn't confirmed, and `lag_seconds` is the age of the oldest of them.
     - `snapshot_progress` runs from 0 to 1 while a snapshot is sent to the member.
     - `refused` says why this server refuses the member's connections, and is "" if it accepts them.
     - `obstacle` says why this server can't connect to the member, or can't send it a snapshot.
@@ -40,6 +43,31 @@ class PeerView:
     snapshot_progress: float | None = None
     refused: str = ""
     obstacle: str = ""
+    lag_seconds: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class FormerView:
+    """A server that a takeover or a recovery has left behind. It is `settled` once it has stored that it is retired, or
+    the owner has removed it. `answers` says that it has called or answered lately, and `retired` what it said then.
+    `obstacle` says why the last call to it failed."""
+
+    name: str
+    address: str
+    settled: bool
+    answers: bool
+    retired: bool
+    obstacle: str
+
+
+@dataclass(frozen=True, slots=True)
+class OtherCluster:
+    """A cluster that has stopped a server. It has taken over from the server's cluster, or it `is_rival`: both have
+    taken over from the same cluster."""
+
+    cluster_id: str
+    servers: tuple[str, ...]
+    is_rival: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +121,10 @@ class ServerStatus:
     - `heartbeat_interval` and the two election time-outs are its settings of these names.
     - `notify_program` is its setting of that name. `notify_faults` says by channel why it can't deliver notifications.
     - `reload_fault` says why it has refused its last reload, and so goes on with its earlier settings.
+    - `datacenter` is its site, and `settings` has those of its settings in which all servers must agree.
+    - `former` has the servers that a takeover or a recovery has left behind. `may_be_rehearsal` is true while a
+      recovered cluster isn't resumed, and so retires none of them.
+    - `stopped_by` is the cluster because of which this server answers no reads and no writes.
     """
 
     name: str
@@ -146,3 +178,8 @@ class ServerStatus:
     authorities: tuple[str, ...] = ()
     authority: str = ""
     timer_backup: float | None = None
+    datacenter: str = ""
+    settings: dict[str, str] = field(default_factory=dict)
+    former: tuple[FormerView, ...] = ()
+    may_be_rehearsal: bool = False
+    stopped_by: OtherCluster | None = None

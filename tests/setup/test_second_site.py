@@ -1,0 +1,199 @@
+"""Real servers from `volstore setup` in two sites: learners, a switch, a takeover, and the first site's return."""
+
+import shutil
+from contextlib import contextmanager
+from dataclasses import replace
+
+import pytest
+
+from tests.process.sites import a_site, restart
+from tests.waiting import wait_until
+from volstore.client import ClientError, HttpError, SyncClient
+from volstore.setup.services import Processes, Service
+
+FIRST, SECOND = ("s1", "s2", "s3"), ("s4", "s5")
+RESUME = ("operator", "failover", "resume", "--after-restore", "--yes")
+
+
+@contextmanager
+def two_sites(first=FIRST, second=SECOND):
+    with a_site() as site:
+        site.done(*site.server("s1"))
+        for name in first[1:]:
+            site.done(*site.server(name, "--join", site.token("server")), on=name)
+        for name in second:
+            learner = ("--learner", "--datacenter", "dc2")
+            assert "is a learner" in site.done(*site.server(name, "--join", site.token("server"), *learner), on=name)
+        site.client().put("/v1/plugin/csi/san", {"ID": "san"})
+        yield site
+
+
+def once(site, *names):
+    """A client that tries each of these servers once, and learns of no others."""
+    address = ",".join(f"https://127.0.0.1:{site.ports[name]}" for name in names)
+    return SyncClient(replace(site.client(names[0]).connection, address=address), patience=0)
+
+
+def register(client, id):
+    capabilities = [{"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}]
+    volume = {"ID": id, "Name": id, "ExternalID": id, "PluginID": "san", "RequestedCapabilities": capabilities}
+    client.put(f"/v1/volume/csi/{id}", {"Volumes": [volume]})
+
+
+def volumes(client):
+    return {volume["ID"] for volume in client.get("/v1/volumes", type="csi")}
+
+
+def claimed_number(client, id):
+    with client.claim_as(id, "billing") as claim:
+        return claim.number
+
+
+def boot(site, *names):
+    """Start servers as a reboot does, without setup's checks."""
+    for name in names:
+        folder = site.folder / name
+        Processes(folder).start(Service("volstore", ("agent", "--config", str(folder / "volstore.toml")), None))
+
+
+def refusal(site, name):
+    try:
+        once(site, name).get("/v1/volumes", type="csi", stale="true")
+    except ClientError as error:
+        return str(error)
+    return ""
+
+
+def voters(site, name):
+    return {one["Name"] for one in site.client(name).get("/v1/operator/raft/configuration")["Servers"] if one["Voter"]}
+
+
+def kill(site, *names):
+    for name in names:
+        site.kill(name)
+
+
+def take_over(site, on, *more):
+    """The survivors notice only after an election time-out that their leader is gone."""
+    said = []
+    wait_until(lambda: said.append(site.run("operator", "promote", "--yes", *more, on=on)) or not said[-1][0])
+    assert "this is a takeover" in said[-1][1]
+    return said[-1][1]
+
+
+def test_from_two_sites_through_a_takeover_and_home_again():
+    with two_sites() as site:
+        register(once(site, "s4"), "early")
+        number = claimed_number(site.client("s5"), "early")
+        assert volumes(once(site, "s5")) == {"early"}
+        assert site.problems("s4") == []
+        assert "the loss of the site dc1 would end the majority" in site.done("status")
+        assert [line.split()[-4:-1] for line in site.done("server", "members").splitlines()[3:5]] == [
+            ["dc1", "global", "voter"],
+            ["dc2", "global", "learner"],
+        ]
+
+        kill(site, *SECOND)
+        register(site.client(), "lost")
+        kill(site, *FIRST)
+        boot(site, *SECOND)
+        wait_until(lambda: "operator promote" in site.run("operator", "health", on="s4")[1])
+        assert "These servers are retired: s1, s2, s3" in take_over(site, "s5")
+        assert voters(site, "s4") == set(SECOND)
+        register(site.client("s4"), "late")
+        assert volumes(site.client("s5")) == {"early", "late"}
+        assert "s2 hasn't been reached" in " ".join(site.problems("s4"))
+        assert "is the cluster already" in site.done("operator", "promote", "--yes", on="s4")
+
+        boot(site, *FIRST)
+        for name in FIRST:
+            wait_until(lambda: "is retired" in refusal(site, name))  # noqa: B023
+            assert (
+                '"role": "leader"'
+                not in (site.folder / name / "volstore.log").read_text().rpartition("agent_started")[2]
+            )
+        site.done(*RESUME, on="s4")
+        assert claimed_number(site.client("s4"), "early") > number
+        assert volumes(once(site, *FIRST, "s4")) == {"early", "late"}
+        assert "setup server --learner" in " ".join(site.problems("s1"))
+        only_there = site.done("operator", "diff", "takeover")
+        assert "lost" in only_there
+        assert "late" not in only_there
+
+        code, said = site.run("operator", "promote", "--yes")
+        assert code == 1
+        assert "add --override" in said
+        for name in FIRST:
+            assert "is a learner" in site.done(*site.server(name, "--learner"), on=name)
+        assert list((site.folder / "s1").glob("data-retired-*/member"))
+        assert "this is a switch" in site.done("operator", "promote", "--yes")
+        assert voters(site, "s1") == set(FIRST)
+        restart(site, "s4")
+        assert voters(site, "s4") == set(FIRST)
+        assert volumes(site.client()) == {"early", "late"}
+        wait_until(lambda: site.problems("s1") == [])
+
+
+def test_a_site_that_returns_while_its_successor_is_down_serves_no_client_that_knows_better():
+    with two_sites(("s1",), ("s4",)) as site:
+        kill(site, "s1")
+        take_over(site, "s4")
+        client = once(site, "s4", "s1")
+        register(client, "new")
+        kill(site, "s4")
+        boot(site, "s1")
+        register(site.client("s1"), "old")
+        with pytest.raises(HttpError, match="has taken over from this one"):
+            register(client, "never")
+        assert volumes(site.client("s1")) == {"old"}
+
+        boot(site, "s4")
+        wait_until(lambda: "is retired" in refusal(site, "s1"))
+        kill(site, "s4", "s1")
+        boot(site, "s1")
+        wait_until(lambda: "is retired" in refusal(site, "s1"))
+
+        take_over(site, "s1", "--override")
+        boot(site, "s4")
+        wait_until(lambda: "is retired" in refusal(site, "s4"))
+        assert volumes(client) == {"old"}
+
+
+def test_a_recovered_cluster_retires_the_original_only_once_it_is_resumed():
+    with two_sites(("s1",), ("s4",)) as site:
+        kill(site, "s4")
+        site.done("operator", "recover", "--yes", site.folder / "s4/data", on="s4")
+        boot(site, "s4")
+        wait_until(lambda: not refusal(site, "s4"))
+        wait_until(lambda: "the former server s1 runs again" in str(once(site, "s4").get("/v1/operator/health")), 20)
+        with pytest.raises(HttpError, match="recovered from a cluster that runs again"):
+            register(once(site, "s4"), "never")
+        with pytest.raises(HttpError, match="the original cluster still runs"):
+            once(site, "s4").put("/v1/operator/failover", {"Paused": False}, after_restore="true")
+        register(once(site, "s1"), "goes-on")
+
+        kill(site, "s1")
+        wait_until(lambda: site.run(*RESUME, on="s4")[0] == 0)
+        wait_until(lambda: "s1 hasn't been reached" in " ".join(site.problems("s4")))
+        boot(site, "s1")
+        wait_until(lambda: "is retired" in refusal(site, "s1"))
+
+
+def test_the_owner_can_say_that_a_former_server_is_gone():
+    with two_sites(("s1",), ("s4",)) as site:
+        kill(site, "s1")
+        shutil.rmtree(site.folder / "s1/data")
+        take_over(site, "s4")
+        assert "volstore server remove" in " ".join(site.problems("s4"))
+        site.done("server", "remove", "s1", on="s4")
+        site.done(*RESUME, on="s4")
+        assert site.problems("s4") == []
+
+
+def test_health_names_a_setting_in_which_a_learner_differs():
+    with two_sites(("s1",), ("s4",)) as site:
+        restart(site, "s4", "strict_register = true\n")
+        assert site.problems("s1") == [
+            "the servers differ in strict_register, which decides how the whole cluster behaves: false on s1; true on "
+            "s4"
+        ]

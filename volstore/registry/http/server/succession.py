@@ -1,0 +1,41 @@
+"""Refuses requests at a server whose cluster a takeover has replaced, and names the cluster in every answer."""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from volstore.protocol.probes import Lineage
+from volstore.registry.http.errors import NoLeader
+from volstore.registry.http.server.declaration import Admin, Endpoint, Local, Read
+
+
+class Standing(NamedTuple):
+    """`header` is what answers say of the cluster. `stop` says why another cluster has stopped this server, or is
+    ""."""
+
+    lineage: Lineage
+    header: str
+    stop: str = ""
+
+
+class Succession:
+    """A server without a log, as in tests, has no `standing`."""
+
+    def __init__(self) -> None:
+        self.standing: Callable[[], Standing] | None = None
+
+    def check(self, endpoint: Endpoint, seen: str) -> None:
+        """Raise NoLeader unless the request may go on. `seen` is the request's header about the cluster.
+
+        A stopped server still says what is wrong with it. What a client has seen refuses only that client's request.
+        """
+        if self.standing is None:
+            return
+        own, _, why = self.standing()
+        if why and isinstance(endpoint, Local | Admin):
+            return
+        if not why and seen and (other := Lineage.of(seen)) is not None and other.succeeds(own):
+            why = (
+                "this client has used a cluster that has taken over from this one. If that is wrong, restart the client"
+            )
+        if why:
+            raise NoLeader(may_happen=None if isinstance(endpoint, Read) else False, fault=why)

@@ -1,0 +1,39 @@
+"""The way back for a server that a takeover has retired: it sets its data aside, and joins the successor as a
+learner."""
+
+import time
+from pathlib import Path
+
+from volstore.agent.config import AgentConfig
+from volstore.client import Connection, SyncClient
+from volstore.common import other_servers
+from volstore.registry.server import offline
+from volstore.setup.joining import urls
+from volstore.terminal.output import Failed, echo, failing
+
+
+def successor_of(config: AgentConfig, secret: str, ca: Path) -> list[str]:
+    """Return the HTTP addresses of the cluster that has retired this server, or none if it isn't retired. Raises Failed
+    if that cluster has no leader, because the data must stay where it is until the server can really join."""
+    try:
+        names = offline.retired_by(config.data_dir)
+    except offline.OfflineError as error:
+        raise Failed(f"Error: {error}") from None
+    if not names:
+        return []
+    addresses = [address for name, address in other_servers.read(config.data_dir).items() if name in names]
+    if not addresses:
+        raise Failed(
+            f"Error: this server knows no address of {' or '.join(names)}: run `volstore setup remove --force` here, "
+            "and then join with a new token"
+        )
+    with failing("asking the cluster that has taken over"):
+        client = SyncClient(Connection(",".join(urls(addresses)), secret, cacert=str(ca)), patience=0)
+        client.get("/v1/acl/token/self")
+    return addresses
+
+
+def set_aside(data: Path) -> None:
+    aside = data.with_name(f"{data.name}-retired-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}")
+    data.rename(aside)
+    echo(f"Moved the retired data to {aside}. It has secrets, so delete it when you need it no longer")
