@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from itertools import batched
 from pathlib import Path
 from typing import Any
 
@@ -264,7 +265,8 @@ class Fleet:
 
 @contextlib.contextmanager
 def fleet_of(folder: Path, servers: int = 1, flags: tuple[str, ...] = (), **driver: Any) -> Iterator[Fleet]:
-    with agents(folder, servers, *SERVER_FLAGS, *flags) as members:
+    usual = [word for pair in batched(SERVER_FLAGS, 2, strict=True) if pair[0] not in flags for word in pair]
+    with agents(folder, servers, *usual, *flags) as members:
         fleet = Fleet(members, **driver)
         try:
             fleet.serve()
