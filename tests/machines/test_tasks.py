@@ -177,7 +177,7 @@ def test_one_lost_host_takes_four_commands_and_loses_nothing(three):
 
 
 def test_two_lost_hosts_take_ten_commands_and_keep_the_settings(three):
-    three.type("c", "volstore volume protect pg; volstore volume backup schedule pg --every 12h --exclude /nothing")
+    three.type("c", "volstore volume backup schedule pg --every 12h --exclude /nothing; volstore volume protect pg")
     chosen, saved = settings(three), back_up(three)
     three.lose("ab")
     names_next(three, "runuser -u volstore -- volstore operator recover")
