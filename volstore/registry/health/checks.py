@@ -39,7 +39,7 @@ from volstore.registry.health.storage.board import Board
 from volstore.registry.health.storage.problems import of_storages, of_volumes_storage
 from volstore.registry.health.storage.storage_board import StorageBoard
 from volstore.registry.health.storage.storages import Storage, storages
-from volstore.registry.health.volumes import began_empty, operations, writers
+from volstore.registry.health.volumes import began_empty, holders_tokens, operations, writers
 from volstore.registry.health.volumes.group_locks import of_group_locks
 from volstore.registry.health.volumes.refused_uses import of_refused_uses
 from volstore.registry.health.volumes.schedules import doubtful_schedules, of_inconsistent_schedules, of_schedules
@@ -172,6 +172,12 @@ CHECKS = [
     Check(lambda seen: of_versions(seen.state, seen.servers, seen.now), _of_no_volume),
     Check(lambda seen: of_local_volumes(seen.state), _of_no_volume, only_notices=True),
     Check(lambda seen: of_controllers(seen.state), _of_no_volume, only_notices=True),
+    Check(
+        lambda seen: holders_tokens.of_claims(seen.state),
+        lambda seen, volume: holders_tokens.of_volumes(seen.state, [volume]),
+        only_notices=True,
+    ),
+    Check(lambda seen: holders_tokens.of_tokens(seen.state, seen.now), _of_no_volume, only_notices=True),
     Check(lambda seen: of_early_mounts(seen.state), _of_no_volume),
     Check(lambda seen: renewal_problems(seen.state), _of_no_volume),
     Check(lambda seen: of_notifications(seen.state, seen.servers)),
