@@ -123,7 +123,7 @@ async def test_short_ids_are_as_good_as_whole_ones_where_only_one_begins_so(
     none = await cli("volume", "claim", "disk", "9")
     assert (none.code, none.stderr[:51]) == (1, "Error claiming volume: Unknown allocation: 9: none ")
     claimed = await cli("volume", "claim", "-attachment-mode=file-system", "disk", ALLOCATION[:8])
-    assert claimed.stdout == f"Claimed volume disk for allocation {ALLOCATION} (read)\n"
+    assert claimed.stdout == f"Claimed volume disk for allocation {ALLOCATION} (write)\n"
     registry.apply(DeleteAllocation(ALLOCATION))  # its claim knows it
     released = await cli("volume", "release", "disk", "765")
     assert released.stdout == f"Volume disk is free of allocation {ALLOCATION}\n"

@@ -27,7 +27,7 @@ from volstore.registry.core.restores.commands import NoteRecovery, RestoreBackup
 from volstore.registry.core.standbys import queue
 from volstore.registry.core.store.levels import LEVEL
 from volstore.registry.core.volumes.commands import DeregisterVolume
-from volstore.registry.core.volumes.rows import ACCESS_MODES_TODAY
+from volstore.registry.core.volumes.rows import ACCESS_MODES_TODAY, Capability
 from volstore.registry.health.wording import named_obstacle
 from volstore.registry.server.leader.duties import steps
 
@@ -286,3 +286,33 @@ def test_a_successors_numbers_stay_above_those_that_its_predecessor_gives_out_la
 def test_a_new_clusters_numbers_lie_above_those_of_an_earlier_cluster():
     earlier = alone()
     assert claim(earlier) == earlier.state.timers.origin // 1000
+
+
+def offering(*modes, level=LEVEL):
+    machine = Machine(level).measured()
+    machine.done(RegisterPlugin("p"))
+    offers = tuple(Capability(mode, "file-system") for mode in modes)
+    machine.done(put_volumes("default", (volume(access_mode="", attachment_mode="", requested_capabilities=offers),)))
+    return machine
+
+
+@pytest.mark.parametrize(("level", "second"), [(15, 200), (16, 409)])
+def test_a_writer_takes_the_capability_with_the_fewest_writers(level, second):
+    machine = offering("multi-node-reader-only", MANY, ONE, level=level)
+    claim(machine)
+    assert machine.do(ClaimByName(*V, "web", WRITE)).status == second
+
+
+@pytest.mark.parametrize("first", [READ, WRITE])
+def test_only_a_writer_that_names_the_mode_joins_a_use_by_many_writers(first):
+    machine = offering(MANY, ONE)
+    claim(machine, mode=first, access_mode=MANY)
+    assert machine.do(ClaimByName(*V, "web", WRITE)).status == 409
+    claim(machine, access_mode=MANY)
+
+
+def test_a_writer_joins_readers_whose_mode_takes_one_writer():
+    machine = offering("multi-node-single-writer", ONE)
+    claim(machine, mode=READ)
+    claim(machine)
+    assert machine.do(ClaimByName(*V, "web", WRITE)).status == 409
