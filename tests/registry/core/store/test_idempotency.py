@@ -136,3 +136,45 @@ def test_outcomes_keep_no_secret_of_the_request() -> None:
 
 def test_the_first_command_of_a_new_cluster_has_index_two() -> None:
     assert Machine().register().index == 2
+
+
+def of_series(number, name="a", piece=""):
+    return Idempotency("anonymous", f"series:{name}:{number}{piece}", b"hash")
+
+
+def test_a_series_takes_one_place_and_its_late_copies_do_nothing(monkeypatch):
+    monkeypatch.setattr(outcomes, "CAPACITY", 1)
+    machine, removal = machine_with_plugin(), DeregisterVolume("default", "v")
+    for number in range(0, 20, 2):
+        first = machine.do(REGISTER, key=of_series(number))
+        assert (first.status, machine.do(REGISTER, key=of_series(number))) == (200, first)
+        assert machine.do(removal, key=of_series(number + 1)).status == 200
+        machine.fsm.restore(list(machine.fsm.capture().chunks()))
+        late = machine.do(REGISTER, key=of_series(number))
+        assert (late.status, machine.state.outcomes.reason_of(late)) == (409, "key-superseded")
+        assert machine.state.volume("default", "v") is None
+    assert machine.do(REGISTER, key=of_series(1, "b")).status == 429
+
+
+def test_a_series_keeps_no_memory_of_its_earlier_keys():
+    machine = machine_with_plugin()
+    for number in range(50):
+        machine.do(REGISTER, key=of_series(number))
+    assert len(machine.state.outcomes._queue) == 1
+
+
+def test_the_pieces_of_a_batch_are_series_of_their_own():
+    machine = machine_with_plugin()
+    first = [machine.do(REGISTER, key=of_series(1, piece=piece)) for piece in ("", "\t1")]
+    assert first[0] != first[1]
+    assert [machine.do(REGISTER, key=of_series(1, piece=piece)) for piece in ("", "\t1")] == first
+
+
+def test_a_key_of_a_series_from_before_level_16_is_an_ordinary_key_and_stays_known():
+    machine = Machine(15)
+    machine.report("n1")
+    later, earlier = (machine.do(REGISTER, key=of_series(number)) for number in (2, 1))
+    assert (later.status, earlier.status, len(machine.state.outcomes.table)) == (200, 200, 2)
+    machine.state.level = 16
+    machine.do(REGISTER, key=of_series(3))
+    assert machine.do(REGISTER, key=of_series(2)) == later

@@ -277,7 +277,7 @@ def test_a_table_full_of_keys_from_the_future_is_empty_ten_minutes_after_the_upg
     for number in range(idempotency.CAPACITY):
         row = Remembered(caller="me", key=str(number), request_hash=b"", time=future, index=2, status=200, text="")
         outcomes.table.put(row)
-        outcomes._queue.append(row)
+        outcomes._add(row)
     assert machine.do(put_node(node("n1")), key=KEY).status == 429
     machine.fsm.restore(list(machine.fsm.capture().chunks()))
     machine.measured().pass_(540)
