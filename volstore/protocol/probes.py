@@ -7,6 +7,9 @@ READY = "/v1/agent/health/ready"
 SOCKET_HEADER = "X-Volstore-Socket"
 """In this header, the answer to READY names the IP:PORT at which the server has accepted the connection. A client that
 has connected to another address learns from it that a proxy stands between them."""
+MEMBERS_HEADER = "X-Volstore-Members"
+"""If a request has this header, the answer has a checksum of the servers' addresses in it. When that changes, a client
+reads the addresses again."""
 CLUSTER_HEADER = "X-Volstore-Cluster"
 """Each answer has this header. A client repeats the header of the latest successor that it has seen, and a predecessor
 of that cluster then refuses the request before it has any effect."""

@@ -102,6 +102,7 @@ from volstore.registry.http.server.commit import (
 )
 from volstore.registry.http.server.conditions import IF
 from volstore.registry.http.server.declaration import Admin, AtOnce, Local, NotFound, Query, Read, Streaming, Write
+from volstore.registry.http.server.forward import held_on_leader
 from volstore.registry.http.server.members import MemberUnreachable
 from volstore.registry.http.server.registry import ClusterView, Contact, Registry, freshness
 from volstore.registry.http.server.request_metrics import BOUNDS, Histogram, RequestFigures

@@ -87,6 +87,8 @@ def path_of(route: Route, endpoint: Endpoint) -> str:
         "detachVolume": "?node=gone",
         "leaveQueue": "?volume_id=v&run_id=r",
         "returnTicket": "?ticket_id=t",
+        "readNamedClaim": "?holder=h&number=1",
+        "waitForTurn": "?holder=h",
         "readNodeMeta": "?node_id=v",
     }
     return path + query.get(endpoint.name, "")
