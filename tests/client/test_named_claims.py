@@ -52,7 +52,7 @@ async def test_a_block_holds_the_volume_also_against_a_copy_of_its_program(clien
 
 
 async def test_a_holder_learns_of_a_takeover_and_leaves_its_successor_alone(client):
-    earlier = client.claim_as("v", "web")
+    earlier = client.claim_as("v", "web", on_lost=lambda: None)
     await earlier.__aenter__()
     async with client.claim_as("v", "web", take_over=True):
         with pytest.raises(HttpError, match="taken away") as lost:
