@@ -34,9 +34,10 @@ def test_a_claim_is_named_from_its_tokens_end_until_it_is_taken_away(machine):
     assert texts(machine, "claim-without-token") == []
     machine.pass_(120)
     (text,) = texts(machine, "claim-without-token")
-    assert text.endswith("volstore volume release --force -- v web/1")
+    (claim,) = machine.volume("v").write_claims.values()
+    assert text.endswith(f"volstore volume release --force -- v web/{claim.number}")
     assert text in [found.text for found in checks.of_volume(seen(machine.state), machine.volume("v"))]
-    machine.done(ReleaseByName("default", "v", "web", 1, force=True))
+    machine.done(ReleaseByName("default", "v", "web", claim.number, force=True))
     assert texts(machine, "claim-without-token") == []
 
 

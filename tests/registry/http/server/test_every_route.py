@@ -31,6 +31,7 @@ OPERATIONS = [one for one in ALL_OPERATIONS if not one[0].path.startswith("/v1/a
 NOWHERE = "resource not found: GET /v1/openapi.json lists what is there"
 REFUSED = {
     "readFence": 404,
+    "waitForTurn": 409,
     "deregisterPlugin": 409,
     "reportFenceCheck": 409,
     "requestPowerOff": 409,
