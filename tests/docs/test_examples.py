@@ -149,7 +149,7 @@ def test_the_readmes_figures_are_those_of_the_measurements():
 
 
 async def test_the_examples_in_python(started, capsys):
-    page = ROOT / "docs/reference/api.md"
+    page = ROOT / "docs/reference/client.md"
     names: dict[str, Any] = {}
     examples = _PYTHON.findall(page.read_text(encoding="utf-8"))
     assert examples

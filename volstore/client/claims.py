@@ -142,10 +142,9 @@ class Claims:
         await self._close_if_idle()
 
     async def close(self) -> None:
-        """End the client's calls, and settle what it owes. A block that still runs keeps its claim, and the connections
-        stay open for its release."""
+        """Settle what the client owes, once its calls have been ended. A block that still runs keeps its claim, and the
+        connections stay open for its release."""
         with self._lock:
-            self.members.end_calls()
             owed = [hold for hold in self._holds if hold.is_own and hold.stage is not _Stage.IN_BLOCK]
             for hold in owed:
                 self._owe(hold)

@@ -11,7 +11,8 @@ import trustme
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from volstore.registry.api.login.provider import ProviderError, ask, proxy_for
+from volstore.common.proxies import proxy_for
+from volstore.registry.api.login.provider import ProviderError, ask
 
 
 async def test_the_systems_authorities_arent_read_for_each_login(monkeypatch: pytest.MonkeyPatch) -> None:
