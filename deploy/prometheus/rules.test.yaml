@@ -44,6 +44,8 @@ tests:
       - {series: 'volstore_log_fault{job="volstore", instance="s1"}', values: 1x240}
       - {series: 'volstore_raft_has_reserve{job="volstore", instance="s1"}', values: 0x240}
       - {series: 'volstore_raft_peer_lag_entries{job="volstore", instance="s1", peer="s2"}', values: 20000x240}
+      - {series: 'volstore_raft_peer_lag_seconds{job="volstore", instance="s1", peer="s4"}', values: 30x240}
+      - {series: 'volstore_raft_peer_learner{job="volstore", instance="s1", peer="s4", site="dc2"}', values: 1x240}
       - {series: 'volstore_raft_term{job="volstore", instance="s1"}', values: 0+1x240}
       - {series: 'volstore_tls_certificate_expires{job="volstore", instance="s1"}', values: 864000x240}
       - {series: 'volstore_raft_sync_seconds_bucket{job="volstore", instance="s1", le="0.1"}', values: 0x240}
@@ -58,6 +60,7 @@ tests:
           - {labels: '{alertname="VolstoreDiskSpace"}', value: 1}
           - {labels: '{alertname="VolstoreErrors"}', value: 1}
           - {labels: '{alertname="VolstoreLag"}', value: 1}
+          - {labels: '{alertname="VolstoreLearnerBehind"}', value: 1}
           - {labels: '{alertname="VolstoreLeaderFlaps"}', value: 1}
           - {labels: '{alertname="VolstoreLogNotWritten"}', value: 1}
           - {labels: '{alertname="VolstoreNoBackup"}', value: 1}

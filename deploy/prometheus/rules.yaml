@@ -23,7 +23,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "servers of {{ $value }} clusters have the same labels, so one cluster can hide the other's alerts"
-          action: give the targets of each cluster their own label `cluster`, as scrape.yaml shows
+          action: >-
+            give the targets of each cluster their own label `cluster`, as scrape.yaml shows; after a takeover, bring the
+            retired servers back
       - alert: VolstoreServerDown
         expr: up{job="volstore"} == 0
         for: 1m
@@ -38,8 +40,8 @@ groups:
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: server {{ $labels.instance }} can't write to its disk and acknowledges nothing
-          action: "`volstore operator health` says why (a full, failed or slow disk)"
+          summary: server {{ $labels.instance }} acknowledges nothing
+          action: "`volstore operator health` says why (a full, failed or slow disk, or a takeover)"
       - alert: VolstoreLogNotWritten
         expr: volstore_log_fault == 1
         for: 1m
@@ -54,6 +56,13 @@ groups:
         annotations:
           summary: "{{ $labels.peer }} is {{ $value }} log entries behind its leader"
           action: its disk or its network is too slow for the load
+      - alert: VolstoreLearnerBehind
+        expr: volstore_raft_peer_lag_seconds * on (job, instance, peer) group_left (site) volstore_raft_peer_learner > 10
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the learner {{ $labels.peer }} in {{ $labels.site }} lacks the writes of {{ $value }} s"
+          action: a takeover would lose those writes; check that server, and the link to its site
       - alert: VolstoreSlowSync
         expr: >-
           histogram_quantile(0.99, sum by (job, cluster, instance, le) (rate(volstore_raft_sync_seconds_bucket[5m]))) > 0.1

@@ -31,6 +31,7 @@ from tests.bench import (
     peers,
     replicas,
     report,
+    sites,
     storage,
 )
 from tests.bench.options import Options
@@ -51,6 +52,7 @@ PARTS = {
     "nomad": Part(peers.against_nomad, "Nomad", offline=True),
     "leaders": Part(peers.lost_leaders, "Nomad", offline=True),
     "outage": Part(outage.rows, offline=True),
+    "sites": Part(sites.rows, "without learners"),
     "etcd": Part(peers.against_etcd, "etcd"),
     "requests": Part(peers.other_requests, in_manual=False),
     "clients": Part(peers.many_clients, in_manual=False),

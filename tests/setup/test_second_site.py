@@ -197,3 +197,14 @@ def test_health_names_a_setting_in_which_a_learner_differs():
             "the servers differ in strict_register, which decides how the whole cluster behaves: false on s1; true on "
             "s4"
         ]
+
+
+def test_a_client_prefers_voters_unless_it_was_given_only_learners():
+    def asked(client):
+        return client.get("/v1/agent/self")["config"]["NodeName"]
+
+    with two_sites(("s1",), ("s4",)) as site:
+        both, local = once(site, "s4", "s1"), site.client("s4")
+        assert (asked(both), asked(local)) == ("s4", "s4")
+        wait_until(lambda: (asked(local), asked(both)) == ("s4", "s1"))
+        assert asked(local) == "s4"

@@ -120,7 +120,7 @@ function answer({ value: health, error }) {
     return 'Your token may not read the servers’ health, so problems aren’t shown.'
   if (!health) return 'The servers’ health couldn’t be read, so there may be problems that aren’t shown.'
   const servers = counted(health.Nodes.length, 'server')
-  if (!contact.led) return `${servers}. The cluster has no leader. To elect one, more than half of them must run.`
+  if (!contact.led) return `${servers}. The cluster has no leader. To elect one, more than half of the voters must run.`
   if (health.Nodes.length === 1) return 'One server: if it stops, nothing answers.'
   return health.FailureTolerance
     ? `${servers}. The cluster can survive the loss of ${health.FailureTolerance}.`
@@ -136,13 +136,23 @@ const certificate = (days) => [
 /** @param {ClusterHealth} health */
 function members({ Nodes: nodes }) {
   const newest = Math.max(...nodes.map((server) => server.Node?.term ?? 0))
-  return nodes.map((server) => member(server, newest))
+  const peers = nodes.find(({ Node: server }) => server?.role === 'leader' && server.term === newest)?.Node?.peers ?? []
+  const hasSites = new Set(nodes.map(({ Node: server }) => server?.datacenter).filter(Boolean)).size > 1
+  return nodes.map((report) => {
+    const peer = peers.find(({ server }) => server.name === report.Name)
+    /** @type {[string, string][]} */
+    const ofSite = []
+    if (hasSites) ofSite.push(['Site', report.Node?.datacenter || '–'])
+    if (peer?.server.learner) ofSite.push(['Behind', `${(peer.lag_seconds ?? 0).toFixed(2)} s`])
+    return member(report, newest, ofSite)
+  })
 }
 
 /**
  * @param {ClusterHealth['Nodes'][number]} report @param {number} newest  The newest term.
+ * @param {[string, string][]} ofSite  The figures about its site, which come first.
  */
-function member({ Name: name, Node: server, Why: why, Answers: answers }, newest) {
+function member({ Name: name, Node: server, Why: why, Answers: answers }, newest, ofSite) {
   if (!server) {
     return h(
       'article',
@@ -161,6 +171,7 @@ function member({ Name: name, Node: server, Why: why, Answers: answers }, newest
   const role = led && !leads ? 'Former leader' : capital(server.role)
   /** @type {[string, string][]} */
   const figures = [
+    ...ofSite,
     ['Applied index', grouped(server.applied_index)],
     ['Lag', counted(Math.max(server.commit_index - server.applied_index, 0), 'entry', 'entries')],
     ['Last contact', leads ? '–' : `${duration(server.last_contact)} ago`],
@@ -176,7 +187,9 @@ function member({ Name: name, Node: server, Why: why, Answers: answers }, newest
       'h2',
       {},
       name,
-      stateOf(server.fault ? { tone: 'bad', word: 'Stalled' } : { tone: 'ok', word: role }),
+      stateOf(
+        server.fault ? { tone: 'bad', word: server.stopped_by ? 'Stopped' : 'Stalled' } : { tone: 'ok', word: role },
+      ),
       h('small', {}, `term ${server.term}`),
     ),
     h(

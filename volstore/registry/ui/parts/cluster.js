@@ -37,6 +37,8 @@ const LOOK_AROUND = 5000
 /** Milliseconds between two looks for new members, and for a better server than the one in use. */
 const FAR_BEHIND = 1000
 /** Log entries. */
+const LEARNER_BEHIND = 10
+/** Seconds. */
 
 /** @type {Member | undefined} */
 let own
@@ -167,10 +169,17 @@ async function membersThatAreUp() {
 export function memberState(peer) {
   if (peer.server.status !== 'alive') return { tone: 'bad', word: 'gone' }
   if (peer.server.leader) return { tone: 'ok', word: 'leads' }
+  if (peer.server.learner) return learnerState(peer)
   if (!peer.server.voter) return { tone: 'wait', word: 'joins' }
   if (!contact.led) return { tone: 'wait', word: 'waits' }
   if ((peer.lag ?? 0) > FAR_BEHIND) return { tone: 'warn', word: `${peer.lag} behind` }
   return { tone: 'ok', word: 'follows' }
+}
+
+/** Only the leader knows a learner's lag. @param {Peer} peer @returns {import('../words.js').State} */
+function learnerState({ lag_seconds: lag }) {
+  if (lag === null || lag === undefined) return { tone: contact.led ? 'ok' : 'wait', word: 'learns' }
+  return { tone: lag > LEARNER_BEHIND ? 'warn' : 'ok', word: `learns, ${lag.toFixed(1)} s behind` }
 }
 
 /** The frame's text about the members, to be compared. */
@@ -191,6 +200,7 @@ const cutOff = () => contact.lostSince > 0 && Date.now() - contact.lostSince >= 
 export function clusterStrip() {
   if (!own) return false
   const alive = own.peers.filter((peer) => peer.server.status === 'alive').length
+  const sites = new Set(own.peers.map((peer) => peer.server.site).filter(Boolean))
   return h(
     'section',
     { class: 'strip', 'aria-label': 'Cluster' },
@@ -209,7 +219,7 @@ export function clusterStrip() {
           'li',
           { key: peer.server.name, class: tone },
           icon(tone),
-          h('span', {}, peer.server.name),
+          h('span', {}, sites.size > 1 ? `${peer.server.name} (${peer.server.site || '?'})` : peer.server.name),
           h('small', {}, word),
         )
       }),

@@ -1,0 +1,1 @@
+"""The drills of a cluster with two sites: the loss of a site, and a switch there and back."""
