@@ -14,7 +14,8 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from volstore.bexpr import EvaluationError
-from volstore.registry.api.volumes.lists import Page, filter_of
+from volstore.registry.api.common.filters import compiled
+from volstore.registry.api.volumes.lists import VOLUME, Page, filter_of
 from volstore.registry.core.claims import counts
 from volstore.registry.core.events import Event, VolumeChanged
 from volstore.registry.core.state import State
@@ -23,7 +24,7 @@ from volstore.registry.core.volumes.rows import Volume
 KEPT_BYTES = 16 * 1024 * 1024
 """The remembered changes take about so many bytes at most, which is over 5,000 small changes."""
 _ROW_BYTES, _CLAIM_BYTES = 1024, 100
-MOST_SECONDS = 0.005
+MOST_SECONDS = 0.01
 """The filters get so much time for one command, and one filter gets as much for the changes since a query's index."""
 
 
@@ -43,6 +44,11 @@ class FilteredList(Struct, frozen=True):
                 return True
 
         return is_shown
+
+    @property
+    def is_costly(self) -> bool:
+        """Whether the filter has blocks or patterns. Its test is then large, and counts its steps over all rows."""
+        return compiled(self.page.filter, VOLUME).is_costly
 
 
 class _Command(NamedTuple):
@@ -85,8 +91,8 @@ class RecentChanges:
         """Whether a change of a volume after `index` may have changed the list."""
         if (changes := self.since(state, index)) is None:
             return True
-        is_shown, until = topic.shows(state), time.thread_time() + MOST_SECONDS
-        return any(is_shown(row) or time.thread_time() > until for row in rows_of(changes))
+        is_shown, until = topic.shows(state), time.perf_counter() + MOST_SECONDS
+        return any(is_shown(row) or time.perf_counter() > until for row in rows_of(changes))
 
 
 def rows_of(changes: Iterable[VolumeChanged]) -> Iterator[Volume]:
