@@ -5,6 +5,7 @@ import os
 import signal
 import uuid
 from contextlib import contextmanager, nullcontext, redirect_stderr, redirect_stdout, suppress
+from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from unittest import mock
@@ -66,6 +67,14 @@ class Site:
             Connection(url, secret, cacert=str(self.folder / name / "ca.pem")), patience=30 * bool(secret)
         )
 
+    def connection(self, secret=None):
+        """A connection to all servers."""
+        address = ",".join(f"https://127.0.0.1:{port}" for port in self.ports.values())
+        return replace(self.client(secret=secret).connection, address=address)
+
+    def pid(self, name):
+        return Processes(self.folder / name).running("volstore")
+
     def files(self, name):
         """The files that setup has written, with their content."""
         found = (path for path in (self.folder / name).rglob("*") if path.is_file() and "data" not in path.parts)
@@ -96,6 +105,15 @@ def a_site(**variables):
                 site.kill(noted.parent.name, noted.stem)
             for mounts in site.mounts:
                 mounts.unmount_base()
+
+
+@contextmanager
+def three_servers(**variables):
+    with a_site(**variables) as site:
+        site.done(*site.server("s1"))
+        for name in ("s2", "s3"):
+            site.done(*site.server(name, "--join", site.token("server")), on=name)
+        yield site
 
 
 def node_body(name="h9"):

@@ -5,29 +5,19 @@ import shlex
 import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 
 import pytest
 
 from tests.hosts.csi.world import needs_root
 from tests.invitations import with_tokens
 from tests.process.builds import PREVIOUS_RELEASE
-from tests.process.sites import a_site, node_body
+from tests.process.sites import node_body, three_servers
 from tests.releases.trees import check_out
 from volstore.cli.operator import host_restart
 from volstore.client import Unreachable
 from volstore.setup.members import without
 from volstore.setup.services import Processes
 from volstore.terminal.output import Failed
-
-
-@contextmanager
-def three_servers(**variables):
-    with a_site(**variables) as site:
-        site.done(*site.server("s1"))
-        for name in ("s2", "s3"):
-            site.done(*site.server(name, "--join", site.token("server")), on=name)
-        yield site
 
 
 @pytest.fixture(scope="module")
