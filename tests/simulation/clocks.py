@@ -141,7 +141,8 @@ class Clocks:
 
     def _judge_key(self, stamped: Stamped, outcome: Outcome) -> None:
         key = stamped.idempotency
-        if key is None or outcome.status == 503:  # A late copy has no effect.
+        is_superseded = outcome.text.startswith("a later Idempotency-Key of this series")
+        if key is None or outcome.status == 503 or is_superseded:  # A late copy has no effect.
             return
         if outcome.index != (first := self._keys.setdefault((key.caller, key.key), outcome.index)):
             self._world.violated("keys are kept", f"{key.key} of index {first} is applied again {outcome.index}")

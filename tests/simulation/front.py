@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from cluster import api as cluster
 from cluster.log import ReplicatedLog
+from volstore.registry.api.claims.lines import Lines
 from volstore.registry.api.volumes.views import VolumeRenderer
 from volstore.registry.core.state import State
 from volstore.registry.http.errors import NoLeader
@@ -79,6 +80,7 @@ class Front:
     def __init__(self, server: Server, log: ReplicatedLog, machine: WatchedFsm, random: Random) -> None:
         self.watch = machine._watch
         self.waiting: dict[Waiting, None] = {}
+        self.lines = Lines()
         self.answered = 0
         """The highest index that an answer of this process carried."""
         self._server = server
@@ -155,7 +157,7 @@ class Front:
         """Entries in the waiters' tables; 0 when nobody waits."""
         watch = self.watch
         topics = len(watch._groups) + len(watch._volume_lists) + sum(map(len, watch._lists.values()))
-        others = len(watch._volumes_of_plugin) + len(watch._readers) + len(watch._deadlines)
+        others = len(watch._volumes_of_plugin) + len(watch._readers) + len(watch._deadlines) + len(self.lines)
         return len(watch) + len(self.waiting) + topics + others
 
     # After every step of the node.
@@ -169,7 +171,7 @@ class Front:
                 self._note(waiting)
         if now >= self._next_look:
             self._next_look = now + _LOOK_EVERY
-            if len(self.watch) > len(self.waiting):
+            if len(self.watch) > len(self.waiting) + len(self.lines):
                 self._violated("who gives up is dropped", f"{len(self.watch)} wait for {len(self.waiting)} clients")
             for waiting in self.waiting:
                 self._check(waiting, now)
@@ -215,7 +217,8 @@ class Front:
         wait = self.watch.wait
 
         async def watched(topic: Topic, until: float, plugin_id: str = "", sources: Any = ()) -> None:
-            waiting = self._by_task[asyncio.current_task()]
+            if (waiting := self._by_task.get(asyncio.current_task())) is None:  # It is first in a line (lockers.py).
+                return await wait(topic, until, plugin_id, sources)
             waiting.asleep = True
             try:
                 await wait(topic, until, plugin_id, sources)

@@ -78,6 +78,8 @@ def draw_plan(
     settings = replace(settings, **(changes or {}))
     if settings.registry and kinds is draw_kinds and seed > 1000 and seed % 4 == 1:  # No test has pinned such a seed.
         settings = replace(settings, shares_keys=True)
+    if settings.registry and kinds is draw_kinds and seed > 10_000 and seed % 4 == 3:  # Nor such a seed.
+        settings = replace(settings, lockers=4)
     names = [f"n{number + 1}" for number in range(settings.nodes)]
     faults = draw_schedule(random, names, seconds, kinds(random))
     if settings.registry and kinds is draw_kinds:
@@ -195,7 +197,10 @@ async def _recover(world: World, workload: Workload) -> None:
         await world.clocks.judge_at_peace(world.members())
     if world.settings.shares_keys:
         await world.keys.judge_at_peace()
+    if world.settings.lockers:
+        await _within(world, 30.0, "claim for each waiter", workload.lockers.all_served_from_now())
     workload.stopping = True
+    await _within(world, 20.0, "end of all claims", lambda: not workload.lockers.running)
     await _within(world, 20.0, "one state on all", lambda: _converged(world))
     # A client that had just decided to ask may have done so a moment ago.
     await _within(world, 10.0, "end of all waits", lambda: not _waiting(world))

@@ -11,6 +11,7 @@ import msgspec
 from cluster.api import Applied, Barrier, LogError, NoLeader, NotApplied, ReadMode, Unknown
 from cluster.log import ReplicatedLog
 from tests.simulation.front import SETTINGS, Asked
+from tests.simulation.lockers import Lockers
 from tests.simulation.server import Lost, Server
 from tests.simulation.watchers import Watchers
 from volstore.drill.checks.linearizability import Operation, TooManyStates, linearizable, register
@@ -45,6 +46,7 @@ class Workload:
         self._background = 0
         self.prepared: asyncio.Future[None] = world.root.create_future()
         self.watchers = Watchers(world, self, Random(random.getrandbits(64)))
+        self.lockers = Lockers(world, self)
 
     def start(self) -> None:
         self.world.spawn(self._prepare)
@@ -53,6 +55,7 @@ class Workload:
         self.world.spawn(lambda: self._noise(Random(self._random.getrandbits(64))))
         if self.world.settings.registry:
             self.watchers.start()
+            self.lockers.start()
             self.world.spawn(self._tokens)
 
     def present_key(self, random: Random) -> str:
@@ -90,7 +93,7 @@ class Workload:
         while (command := world.flavour.first(world.scheduler.now + 1e-6 * attempt)) is not None:
             attempt += 1
             server = list(world.servers.values())[attempt % len(world.servers)]
-            if isinstance(await self._propose(server, command, 2.0), Applied):
+            if isinstance(await self.propose(server, command, 2.0), Applied):
                 break
             await asyncio.sleep(0.2)
         while not self._is_prepared():  # noqa: ASYNC110 (nobody tells)
@@ -111,9 +114,9 @@ class Workload:
             self._background += 1
             number = self._background
             command = world.flavour.background(number, _seconds(server) + number * 1e-6, server.machine)
-            await self._propose(server, command, 2.0)
+            await self.propose(server, command, 2.0)
 
-    async def _propose(
+    async def propose(
         self, server: Server, command: bytes, patience: float, hangs_up: float | None = None
     ) -> Applied | NotApplied | Unknown:
         """Raises nothing: the outcome is unknown if the answer is lost or the client gives up."""
@@ -165,7 +168,7 @@ class Workload:
             attempt += 1
             command = flavour.command(key, input, f"t{number}", _seconds(server) + 1e-6 * attempt, server.machine)
             hangs_up = 0.02 * random.random() if random.random() < 0.05 else None
-            outcome = await self._propose(server, command, patience, hangs_up)
+            outcome = await self.propose(server, command, patience, hangs_up)
             if isinstance(outcome, Applied) and not flavour.is_late(outcome.result):
                 self.answered += 1
                 self.watchers.floor = max(self.watchers.floor, flavour.index(outcome.result))

@@ -31,6 +31,8 @@ class Settings:
     registry: bool = False
     shares_keys: bool = False
     """Needs the registry."""
+    lockers: int = 0
+    """So many programs wait in line for one volume. Needs the registry."""
     clients: int = 4
     hole: Hole | None = None
     """Open in this run; none for `cluster` as it is."""

@@ -123,3 +123,11 @@ def test_cas_succeeds_on_the_current_value_and_only_there(history, kind, expects
     history.answered(kind, status, expects=expects, value=value, index=3)
     final = holds(a=("v2", 2)) if status == 409 else holds(a=("v3", 3)) if value else holds()
     assert history.violations(final) == ([] if is_right else [LINEARIZABLE])
+
+
+@pytest.mark.parametrize(("turn", "violations"), [((2.6, 3.9), []), ((2.6, 2.9), [EXCLUSIVE])])
+def test_a_turn_comes_only_when_the_volume_is_free(history, turn, violations):
+    history.answered(Kind.CLAIM, 200, allocation="C/1", index=2)
+    history.answered(Kind.RELEASE, 200, allocation="C/1", index=3)
+    history.answered(Kind.CLAIM, 200, allocation="D/2", index=4, turn=turn)
+    assert history.violations(holds(a=("v1", 4, "D/2"))) == violations
