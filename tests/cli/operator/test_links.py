@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from volstore.cli.operator import init
-from volstore.cli.volumes import export
+from volstore.cli.repository import export
 from volstore.terminal.output import Failed
 
 

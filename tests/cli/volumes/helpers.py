@@ -1,6 +1,6 @@
 """Helpers that the tests of `volstore volume` share."""
 
-from volstore.cli.volumes import apply
+from volstore.cli.repository import apply
 
 WRITABLE = {"RequestedCapabilities": [{"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}]}
 

@@ -6,8 +6,8 @@ lazy import hashlib
 
 import click
 
+from volstore.cli.repository.files import SUFFIXES
 from volstore.cli.volumes.definitions import definitions_of_backup, read_definitions
-from volstore.cli.volumes.files import SUFFIXES
 from volstore.client import SyncClient
 from volstore.terminal.arguments import SingleDash, complete_volume, connected, stale_option
 from volstore.terminal.output import FORMS, Failed, complain, echo, failing, write_private

@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from volstore.cli.repository.files import SUFFIXES, YAML, Found
 from volstore.cli.volumes.definitions import Key
-from volstore.cli.volumes.files import SUFFIXES, YAML, Found
 from volstore.client import SyncClient, segment
 from volstore.common.text import printable
 from volstore.formats.hcl.volume_file import VolumeFileError, parse

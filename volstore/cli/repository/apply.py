@@ -9,11 +9,11 @@ from typing import Any
 
 import click
 
+from volstore.cli.repository.files import files_in, read_volumes
+from volstore.cli.repository.pruning import scope_of
 from volstore.cli.volumes import bulk
 from volstore.cli.volumes.definitions import Key
-from volstore.cli.volumes.files import files_in, read_volumes
 from volstore.cli.volumes.plans import Batch, Planned, plan, plan_removals
-from volstore.cli.volumes.pruning import scope_of
 from volstore.client import ClientError, SyncClient
 from volstore.common.text import printable
 from volstore.formats.hcl.volume_file import FILE_NAMES

@@ -1,0 +1,1 @@
+"""The registry as a folder of files: `volstore export`, `volstore apply`, and both for volumes alone."""
