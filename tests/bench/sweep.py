@@ -77,6 +77,11 @@ _MORE = (
 _WITH_BODIES = {
     "/v1/search": {"Prefix": "db", "Context": "all"},
     "/v1/search/fuzzy": {"Text": "db", "Context": "all"},
+    "/v1/plan": {
+        "Objects": [
+            {"Kind": "volume", "Definition": {"Namespace": "default"} | sweep_data.as_body(sweep_data.drawn(0)[0])}
+        ]
+    },
     "/v1/volumes/plan": {"Volumes": [sweep_data.as_body(sweep_data.drawn(0)[0])]},
 }
 """These routes only read, although their method is PUT."""

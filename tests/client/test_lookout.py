@@ -194,6 +194,7 @@ def test_each_write_obeys_a_key_or_is_never_repeated_or_does_no_harm_twice():
         *("/v1/node/{id}/heartbeat", "/v1/node/{id}/usage", "/v1/node/{id}/storage-report", "/v1/client/metadata"),
         *("/v1/class/{id}/plan", "/v1/volumes/parse", "/v1/operator/snapshot/preview", "/v1/acl/oidc/auth-url"),
         *("/v1/operator/autopilot/configuration", "/v1/search", "/v1/search/fuzzy", "/v1/volumes/plan"),
+        "/v1/plan",
         "/v1/volume/csi/{id}/create",  # As a POST, this is only refused. The PUT obeys a key.
     }
     unprotected = {

@@ -35,7 +35,7 @@ def test_the_fields_of_a_class():
 
 
 def test_the_defaults_of_a_class():
-    stored = classes.class_view(planned(State(), classes._command(name="c", plugin_id="p")))
+    stored = classes.class_view(planned(State(), classes.class_command(name="c", plugin_id="p")))
     (capability,) = stored.capabilities
     said = {names(first)[0]: default for first, *_, default in rows(PAGE, "Fields of a class")}
     assert names(said["capability"]) == [capability.access_mode, capability.attachment_mode]

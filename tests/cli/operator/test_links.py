@@ -12,7 +12,7 @@ from volstore.terminal.output import Failed
 def test_an_export_replaces_the_link(tmp_path: Path) -> None:
     (tmp_path / "default").mkdir()
     (tmp_path / "default/v.json").symlink_to(tmp_path / "victim")
-    file = export._write(tmp_path, {"Namespace": "default", "ID": "v"}, True, private=False)
+    file = export._write(tmp_path, "volume", {"Namespace": "default", "ID": "v"}, True, private=False)
     assert '"v"' in file.read_text()
     assert not (tmp_path / "victim").exists()
 

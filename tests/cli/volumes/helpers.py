@@ -1,6 +1,6 @@
 """Helpers that the tests of `volstore volume` share."""
 
-from volstore.cli.repository import apply
+from volstore.cli.repository import showing
 
 WRITABLE = {"RequestedCapabilities": [{"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}]}
 
@@ -12,10 +12,10 @@ def block(id: str, *more: str, plugin: str = "plugin-id1") -> str:
 
 def meanwhile(monkeypatch, registry, command):
     """Apply the command after `apply` has made its plan, and before it writes."""
-    show = apply._show
+    show = showing.show
 
     def show_and_write(*shown):
         show(*shown)
         assert registry.apply(command(registry)).status == 200
 
-    monkeypatch.setattr(apply, "_show", show_and_write)
+    monkeypatch.setattr(showing, "show", show_and_write)

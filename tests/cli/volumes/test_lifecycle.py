@@ -11,7 +11,8 @@ from tests.process.agents import until
 from tests.registry.api.lifecycle.agent import Agent
 from tests.registry.http.conftest import SETTINGS, quiet_log, serve
 from tests.registry.http.guarded import MANAGEMENT
-from volstore.cli.volumes import bulk, snapshots
+from volstore.cli.repository import apply
+from volstore.cli.volumes import snapshots
 from volstore.client import (
     Client,
     Connection,
@@ -23,7 +24,6 @@ from volstore.client import (
     Volume,
     VolumeClass,
 )
-from volstore.registry.api.lifecycle import registering
 from volstore.registry.core.schedules.commands import RunSchedules
 
 __all__ = ["quiet_log"]
@@ -194,19 +194,18 @@ async def test_exported_files_grow_their_disks_and_never_take_that_back(volume, 
 
 @pytest.mark.parametrize("fails", [False, True])
 async def test_apply_waits_for_a_driver_that_grows_disks_slowly(volume, agent, cli, monkeypatch, fails):
-    monkeypatch.setattr(registering, "_ALL_SECONDS", 0.01)
     await volume("create db --class fast")
     write("db.hcl", (await volume("export db")).replace('capacity_min = "1MiB"', 'capacity_min = "2MiB"'))
     if fails:
         agent.faults["ControllerExpandVolume"] = "OUT_OF_RANGE", "the pool is full", False
-    wait_for = bulk.wait_for
+    wait_for = apply.wait_for
     loop = asyncio.get_running_loop()
 
     def let_the_driver_answer(client, operation_id):
         loop.call_soon_threadsafe(agent.open.set)
         return wait_for(client, operation_id)
 
-    monkeypatch.setattr(bulk, "wait_for", let_the_driver_answer)
+    monkeypatch.setattr(apply, "wait_for", let_the_driver_answer)
     agent.open.clear()
 
     result = await cli("volume", "apply", "db.hcl")

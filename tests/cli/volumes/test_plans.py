@@ -108,7 +108,7 @@ async def test_a_clean_plan_is_applied_whole_and_the_next_plan_is_empty(served, 
             for name in body.keys() & {"Name", "Secrets", "Context", "Parameters", "Meta"}:
                 assert getattr(after[key], name.lower()) == body[name]
         again = await cli(*command, "--dry-run")
-        assert again.code == 0, again
+        assert again.code == 0, again.stdout + applied.stdout + str(proposed)
         if step % 10 == 9:
             claim_one(rng, registry, repository)
     assert codes >= {1, 2}

@@ -7,12 +7,11 @@ import pytest
 
 from tests.cli.conftest import write
 from tests.cli.volumes.helpers import block, meanwhile
-from tests.registry.core.machine import allocation, volume
+from tests.registry.core.machine import allocation
 from volstore.registry.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.registry.core.claims.commands import ClaimVolume
 from volstore.registry.core.claims.rows import WRITE
 from volstore.registry.core.facts.commands import SetFacts
-from volstore.registry.core.kept.rows import DEREGISTERED, KeptVolume
 
 ALL = {"default/a", "default/b", "prod/c", "prod/d"}
 
@@ -102,7 +101,8 @@ async def test_a_slip_removes_nothing(prune, monkeypatch, words, why):
 
 async def test_a_filter_limits_it_to_volumes_with_a_label(prune, cli):
     remove("git/default/a.hcl", "git/default/b.hcl")
-    done, gone = await prune("--namespace=*", "--yes", "--filter", 'Meta.owner == "shop"', "git")
+    write("git/default/e.hcl", block("e", 'namespace = "default"', 'meta { owner = "shop" }'))
+    done, gone = await prune("--namespace=*", "--yes", "--filter", 'Meta.owner == "shop"', "git/default")
     assert (done.code, gone) == (0, {"default/a"})
     assert "needs --prune" in (await cli("volume", "apply", "--filter=x", "git")).stderr
 
@@ -131,13 +131,21 @@ async def test_a_removal_that_would_be_refused_stops_all(prune, registry, comman
     assert (refused.code, why in refused.stderr, gone) == (1, True, set())
 
 
-@pytest.mark.parametrize("target", ["nowhere", "../empty"])
-async def test_nothing_is_pruned_while_an_entry_cannot_be_read(prune, cli, target):
+@pytest.mark.parametrize("name", ["b.hcl", "common"])
+@pytest.mark.parametrize(
+    ("target", "why"), [("nowhere", "doesn't exist"), ("/usr", "is outside"), (None, "doesn't exist")]
+)
+async def test_a_link_that_is_not_followed_fails_the_plan(prune, cli, name, target, why):
     remove("git/default/b.hcl")
-    Path("git/b.hcl").symlink_to(target)  # noqa: ASYNC240
+    Path("git", name).symlink_to(target or name)  # noqa: ASYNC240
     refused, gone = await prune("--namespace=*", "--yes", "git")
-    assert (refused.stderr.endswith("--prune could deregister the volumes of git/b.hcl\n"), gone) == (True, set())
-    assert (await cli("volume", "apply", "git")).code == 0
+    assert (refused.code, f"git/{name}: it is a link" in refused.stderr, why in refused.stderr, gone) == (
+        1,
+        True,
+        True,
+        set(),
+    )
+    assert (await cli("volume", "apply", "--dry-run", "git")).code == 1
 
 
 @pytest.mark.parametrize("name", ["b.hlc", "all", ".b.hcl", "b.hcl.txt", "b.yaml"])
@@ -147,7 +155,7 @@ async def test_a_file_with_a_wrong_name_keeps_its_volume(prune, name):
         write("git/default/b.yaml", "id: b\n")
     refused, gone = await prune("--namespace=*", "--yes", "git")
     assert (refused.code, gone) == (1, set())
-    assert f"would deregister default/b, which is in the skipped file git/default/{name}" in refused.stderr
+    assert f"would remove default/b, which is in the skipped file git/default/{name}" in refused.stderr
 
 
 async def test_other_skipped_files_hold_up_nothing(prune):
@@ -183,7 +191,7 @@ async def test_it_prunes_no_volume_that_was_changed_meanwhile(prune, registry, m
     remove("git/default/a.hcl", "git/default/b.hcl")
     meanwhile(monkeypatch, registry, lambda _: SetFacts("default", "a", {"failover": "manual"}))
     done, gone = await prune("--namespace=default", "--yes", "git")
-    assert (done.code, "somebody else has just changed" in done.stderr, gone) == (1, True, {"default/b"})
+    assert (done.code, "somebody else has changed" in done.stderr, gone) == (1, True, set())
 
 
 async def test_it_prunes_nothing_after_a_register_has_failed(prune, registry, monkeypatch):
@@ -191,24 +199,4 @@ async def test_it_prunes_nothing_after_a_register_has_failed(prune, registry, mo
     write("git/default/b.hcl", block("b", 'failover = "automatic"'))
     meanwhile(monkeypatch, registry, lambda _: SetFacts("default", "b", {"failover": "manual"}))
     done, gone = await prune("--namespace=default", "--yes", "git")
-    assert (done.code, done.stdout.endswith("2 unchanged, 1 not tried\n"), gone) == (1, True, set())
-
-
-@pytest.mark.parametrize("secrets", ["secrets {}", 'secrets { key = "1" }'])
-async def test_a_changed_id_drops_no_secrets_that_are_kept_out_of_git(prune, secrets):
-    same = 'namespace = "default"', 'external_id = "disk"'
-    write("git/default/e.hcl", block("e", *same, 'secrets { key = "1" }'))
-    await prune("--namespace=*", "git")
-    write("git/default/e.hcl", block("renamed", *same))
-    refused, _ = await prune("--namespace=*", "--yes", "git")
-    assert (refused.code, "default/e has secrets for its disk" in refused.stderr) == (1, True), refused
-    write("git/default/e.hcl", block("renamed", *same, secrets))
-    assert (await prune("--namespace=*", "--yes", "git"))[0].stdout.endswith("1 created, 1 deregistered, 4 unchanged\n")
-
-
-async def test_a_file_that_comes_back_drops_no_secrets_of_its_kept_volume(prune, registry):
-    row = volume("e", external_id="disk", plugin_id="plugin-id1", secrets={"key": "1"})
-    registry.state.kept.store(KeptVolume(volume=row, why=DEREGISTERED))
-    write("git/default/e.hcl", block("e", 'namespace = "default"', 'external_id = "disk"'))
-    refused, _ = await prune("--namespace=*", "--yes", "git")
-    assert (refused.code, "volstore volume restore --namespace=default -- e" in refused.stderr) == (1, True), refused
+    assert (done.code, done.stdout.endswith("2 unchanged, 2 not done\n"), gone) == (1, True, set())

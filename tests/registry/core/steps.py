@@ -61,6 +61,8 @@ from volstore.registry.core.nodes.commands import (
 )
 from volstore.registry.core.nodes.plugin_commands import DeregisterPlugin, RegisterPlugin
 from volstore.registry.core.nodes.rows import Drain, NodePool, SeenVolume, reported
+from volstore.registry.core.plans.commands import ApplyPlan
+from volstore.registry.core.plans.volumes import SetVolume
 from volstore.registry.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.registry.core.schedules.rows import OFF
 from volstore.registry.core.store.levels import LEVEL
@@ -194,6 +196,19 @@ def _if_unchanged(write, index):
     return IfUnchanged(write, {(one.namespace, one.id): index for one in named})
 
 
+def _plan(volumes, removed, former):
+    """A plan without traces. Its first volume arrives, and may be that which `former` names."""
+    first, *others = volumes
+    steps = [SetVolume(first, {}, arrives=True, former=former), *(SetVolume(it, {}) for it in others)]
+    return ApplyPlan((*removed, *steps), {})
+
+
+_plans = st.builds(
+    _plan,
+    _merged_volumes,
+    st.lists(st.builds(DeregisterVolume, _namespaces, _volume_ids), max_size=1),
+    st.none() | st.tuples(_namespaces, _volume_ids),
+)
 _commands: st.SearchStrategy[Command] = st.one_of(
     _registers,
     _registers,
@@ -201,6 +216,7 @@ _commands: st.SearchStrategy[Command] = st.one_of(
     _merges,
     st.builds(_with_labels, _merged_volumes, st.sampled_from(({}, {"owner": "a"}, {"owner": "b", "tier": "1"}))),
     st.builds(DeregisterVolume, _namespaces, _volume_ids, st.booleans()),
+    _plans,
     st.builds(_if_unchanged, st.builds(RegisterVolumes, _merged_volumes), st.integers(0, 9)),
     st.builds(_if_unchanged, st.builds(DeregisterVolume, _namespaces, _volume_ids), st.integers(0, 9)),
     st.builds(

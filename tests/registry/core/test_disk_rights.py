@@ -38,6 +38,8 @@ from volstore.registry.core.lifecycle.commands import (
     WantedSnapshot,
 )
 from volstore.registry.core.namespaces.commands import PutNamespace
+from volstore.registry.core.plans.commands import ApplyPlan
+from volstore.registry.core.plans.volumes import SetVolume
 from volstore.registry.core.schedules.commands import SetSchedule
 from volstore.registry.core.volumes.cas import IfUnchanged
 from volstore.registry.core.volumes.commands import DeregisterVolume, RegisterVolumes
@@ -86,6 +88,8 @@ WAYS = {
     "expand with a condition": ((), OnlyIf(ExpandVolume(*ALIAS, 99), {"Every": 0})),
     "expand by a create": ((), CreateVolumes((LARGER,))),
     "expand by a register": ((), RegisterAndExpand((LARGER,))),
+    "expand by a plan": ((), ApplyPlan((SetVolume(replace(LARGER, parameters={}), {}),), {})),
+    "schedule in a plan": (KEPT, ApplyPlan((SetVolume(THE_ALIAS, SCHEDULED, arrives=True),), {})),
     "stated size": ((), NoteDisk(*ALIAS, DISK, 0, capacity=99)),
     "revert": (
         (DeregisterVolume(*OWN), TakeSnapshots("other", (WantedSnapshot("alias", "s"),))),

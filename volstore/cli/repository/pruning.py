@@ -1,4 +1,4 @@
-"""Decides which volumes `volume apply --prune` removes, and refuses a scope that looks like a slip."""
+"""Refuses a `--prune` whose arguments or checkout look like a slip. The server decides what is in no file."""
 
 import os
 import subprocess
@@ -6,14 +6,12 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from volstore.cli.repository.files import SUFFIXES, YAML, Found
-from volstore.cli.volumes.definitions import Key
-from volstore.client import SyncClient, segment
+from volstore.cli.repository.files import FOLDERS, SUFFIXES, YAML, Found, Name
 from volstore.common.text import printable
-from volstore.formats.hcl.volume_file import VolumeFileError, parse
+from volstore.formats.hcl.registry_file import FileError, parse
+from volstore.protocol import plans
 from volstore.terminal.arguments import LARGEST_FILE_BYTES, read_file
 from volstore.terminal.output import Failed
-from volstore.terminal.paging import listed
 
 EVERY = "*"
 _SPARSE, _SUBMODULE = "S", "160000"
@@ -22,14 +20,11 @@ _SPARSE, _SUBMODULE = "S", "160000"
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """The volumes of `namespace` that match `filter` are pruned, unless they are in one of the `folders`."""
+    """The `folders` have all files of the scope. Its volumes are those of `namespace` that match `filter`."""
 
     namespace: str
     filter: str
     folders: Sequence[Path]
-
-    def has(self, namespace: str) -> bool:
-        return self.namespace in (EVERY, namespace)
 
     def may_be_empty(self, folder: Path) -> bool:
         """A failed checkout or a slip leaves an empty folder too, so only its name can say that it is meant."""
@@ -37,69 +32,67 @@ class Scope:
             folder.resolve().name == self.namespace or _has_folder(folder, self.namespace)
         )
 
-    def surplus(self, client: SyncClient, given: Collection[Key], found: Found) -> dict[Key, int]:
-        """Return the ModifyIndex of each volume to remove. Raises ClientError and Failed."""
-        if self.namespace != EVERY and all(key[0] != self.namespace for key in given):
-            client.get(f"/v1/namespace/{segment(self.namespace)}")  # A misspelt namespace would be listed as empty.
-        rows = listed(client, "/v1/volumes", type="csi", namespace=self.namespace, filter=self.filter)
-        surplus = {key: row["ModifyIndex"] for row in rows if (key := (row["Namespace"], row["ID"])) not in given}
-        if surplus and (slip := next(self._slips(surplus, given, found), None)):
+    def refuse_slips(self, surplus: Collection[Name], given: Collection[Name], found: Found) -> None:
+        """Raise Failed if there is a reason to think that the `surplus` objects have files, which weren't read."""
+        if slip := next(self._slips(surplus, given, found), None):
             raise Failed(printable(f"Nothing was changed: {slip}"))
-        return surplus
 
-    def _slips(self, surplus: Collection[Key], given: Collection[Key], found: Found) -> Iterator[str]:
-        """Yield the reasons to think that the `surplus` volumes do have files, which weren't read."""
-        for entry in found.unreadable:
-            yield f"--prune could deregister the volumes of {entry}"
+    def _slips(self, surplus: Collection[Name], given: Collection[Name], found: Found) -> Iterator[str]:
         for folder in self.folders:
             for entry in _not_checked_out(folder):
                 yield (
-                    f"git hasn't checked out {entry}, so --prune could deregister its volumes. Check out the whole "
+                    f"git hasn't checked out {entry}, so --prune could remove its objects. Check out the whole "
                     "folder with its submodules, or give only a namespace that is complete, and its folder"
                 )
         for file in found.skipped:
-            for key in _held_by(file, surplus):
+            for kind, name in _held_by(file, surplus):
                 yield (
-                    f"--prune would deregister {'/'.join(key)}, which is in the skipped file {file}. To keep the "
-                    "volume, make that a visible .hcl or .json file; to prune the volume, delete the file"
+                    f"--prune would remove {name}, which is in the skipped file {file}. To keep the {kind}, make that "
+                    f"a visible .hcl or .json file; to prune the {kind}, delete the file"
                 )
-        for namespace in sorted({key[0] for key in surplus}):
-            if (forgotten := self._forgotten_folder(namespace, given)) is not None:
+        present = set(map(_folder_of, given))
+        for name in sorted(set(map(_folder_of, surplus))):
+            if (forgotten := self._forgotten_folder(name, is_absent=name not in present)) is not None:
                 yield (
-                    f"--prune would deregister volumes of namespace {namespace}, but its folder {forgotten} was given "
-                    "only in part or not at all. Give that whole folder"
+                    f"--prune would remove objects that belong into {name}/, but {forgotten} was given only in part "
+                    "or not at all. Give that whole folder, or narrow the scope"
                 )
 
-    def _forgotten_folder(self, namespace: str, given: Collection[Key]) -> Path | None:
-        """Find the namespace's folder, as `volume export` names it, above or beside the given folders. With a filter, a
-        part of that folder may be all that is meant."""
+    def _forgotten_folder(self, name: str, *, is_absent: bool) -> Path | None:
+        """Find the folder of a namespace or of a kind, as an export names it, above or beside the given folders. With a
+        filter, a part of that folder may be all that is meant."""
         folders = [folder.resolve() for folder in self.folders]
-        is_absent = all(key[0] != namespace for key in given)
         for folder in folders:
-            is_part = folder.parent.name == namespace and not self.filter
-            own = folder.parent if is_part else folder.parent / namespace
-            if (is_part or is_absent) and any(
-                file.suffix.lower() in SUFFIXES and not any(map(file.is_relative_to, folders))
-                for file in own.rglob("*")
-            ):
-                return own
+            is_part = folder.parent.name == name and not self.filter
+            beside = [folder.parent / name, folder.parent / FOLDERS[plans.VOLUME] / name, folder.parent.parent / name]
+            for own in [folder.parent] if is_part else beside[: 3 if name in FOLDERS.values() else 2] * is_absent:
+                files = (file for file in own.rglob("*") if file.suffix.lower() in SUFFIXES)
+                if any(not any(map(file.is_relative_to, folders)) for file in files):
+                    return own
         return None
 
 
-def _held_by(file: Path, keys: Collection[Key]) -> list[Key]:
-    """Return those of these volumes that a skipped file describes. A YAML file is judged by its name."""
+def _folder_of(name: Name) -> str:
+    return name[1].partition("/")[0] if name[0] == plans.VOLUME else FOLDERS[name[0]]
+
+
+def _held_by(file: Path, names: Collection[Name]) -> list[Name]:
+    """Return those of these objects that a skipped file describes. A YAML file is judged by its name."""
     if file.suffix.lower() in YAML:
-        return [key for key in keys if key[1] == file.stem]
-    try:
-        volumes = parse(*read_file(str(file), LARGEST_FILE_BYTES)).volumes if file.is_file() else []
-    except Failed, VolumeFileError:  # Most skipped files are no volume files.
+        return [name for name in names if name[1].rpartition("/")[2] == file.stem]
+    if not file.is_file():
         return []
-    namespaces = {volume["ID"]: volume.get("Namespace") for volume in volumes}
-    return [key for key in keys if key[1] in namespaces and namespaces[key[1]] in (None, "", key[0])]
+    try:
+        kind, definitions, _ = parse(read_file(str(file), LARGEST_FILE_BYTES)[0], file.name.lstrip("."))
+    except Failed, FileError:  # Most skipped files describe no object.
+        return []
+    held = {plans.name_of(kind, definition) for definition in definitions}
+    # The name of a volume whose file has no namespace begins with a slash.
+    return [name for name in names if name[0] == kind and held & {name[1], f"/{name[1].partition('/')[2]}"}]
 
 
 def _not_checked_out(folder: Path) -> Iterator[Path]:
-    """Yield the volume files that a sparse checkout has left out of the folder, and the submodules that are empty."""
+    """Yield the files that a sparse checkout has left out of the folder, and the submodules that are empty."""
     command = ["git", "-C", str(folder), "ls-files", "-z", "-t", "--stage"]
     try:
         index = subprocess.run(command, capture_output=True, check=False).stdout  # It is empty outside a repository.

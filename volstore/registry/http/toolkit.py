@@ -57,6 +57,7 @@ from volstore.registry.http.json.reader import (
     as_utf8,
     at_once,
     outline,
+    read_batch,
     read_json,
     weight_at_most,
 )
@@ -81,6 +82,7 @@ from volstore.registry.http.json.schema import (
     printable,
     too_many,
 )
+from volstore.registry.http.json.unknown import LENIENCE
 from volstore.registry.http.limits.capacity import Admission, Outgoing
 from volstore.registry.http.limits.rate import WakeUps
 from volstore.registry.http.limits.scheduler import apart, next_slice

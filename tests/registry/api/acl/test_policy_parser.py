@@ -207,7 +207,10 @@ def test_no_text_says_nothing() -> None:
         ('agent { policy = "list" }', 'Invalid agent policy: &acl.AgentPolicy{Policy:"list"}'),
         ('agent { policy = "scale" }', 'Invalid agent policy: &acl.AgentPolicy{Policy:"scale"}'),
         ('operator { policy = "read snapshot-save" }', "Invalid operator policy: &acl.OperatorPolicy{Policy:"),
-        ('operator { capabilities = ["save"] }', "Invalid operator capability 'save', one of: deny, keyring-"),
+        (
+            'operator { capabilities = ["save"] }',
+            "Invalid operator capability 'save', one of: definitions-read, deny, keyring-",
+        ),
         ('namespace "a" { variables {} }', "Invalid variable policy: no variable paths in namespace a"),
         ('namespace "a" { variables { path "/x" {} } }', """cannot start with a leading '/'"""),
         (

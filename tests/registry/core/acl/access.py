@@ -155,6 +155,8 @@ from volstore.registry.core.nodes.removal import RemoveLostNode, RemoveNode
 from volstore.registry.core.nodes.rows import Drain, NodePool, reported
 from volstore.registry.core.notify.commands import RecordTold, SetReceivers
 from volstore.registry.core.notify.rows import Told
+from volstore.registry.core.plans.commands import ApplyPlan
+from volstore.registry.core.plans.volumes import SetVolume
 from volstore.registry.core.refused.commands import ReportRefusedUses
 from volstore.registry.core.refused.rows import RefusedUse
 from volstore.registry.core.replicas import commands as replicas
@@ -266,6 +268,9 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (RememberAnswer(), set(CALLERS)),
     (IfUnchanged(RegisterVolumes((volume("w"),)), {("default", "w"): 0}), {"write"}),
     (IfUnchanged(RegisterVolumes((volume("w", namespace="other"),)), {("default", "w"): 0}), set()),
+    (ApplyPlan((SetVolume(volume("w"), {}, arrives=True), DeregisterVolume("default", "v")), {}), {"write"}),
+    (ApplyPlan((SetVolume(volume("w"), {}, arrives=True, former=("default", "v")), PutNamespace("x")), {}), set()),
+    (ApplyPlan((SetVolume(volume("w", namespace="other"), {}, arrives=True),), {}), set()),
     (OnlyIf(DeregisterVolume("default", "v"), {"CreateIndex": 1}), {"write"}),
     (OnlyIf(DeregisterVolume("other", "v"), {"CreateIndex": 1}), set()),
     (CreateVolumes((volume("w"),)), {"write"}),

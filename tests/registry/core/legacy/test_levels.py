@@ -52,6 +52,7 @@ from volstore.registry.core.legacy.commands import (
 from volstore.registry.core.namespaces.commands import PutNamespace
 from volstore.registry.core.nodes.commands import DeleteNode, PutNodePool, SetEligibility
 from volstore.registry.core.nodes.rows import Drain, FullFingerprint, NodeInfo, NodePool, ReportedNode
+from volstore.registry.core.plans.commands import ApplyPlan
 from volstore.registry.core.restores.commands import RestorePiece
 from volstore.registry.core.state import State
 from volstore.registry.core.store.levels import LEVEL
@@ -171,6 +172,7 @@ def came_at(kind: type) -> int:
         SetFacts("default", "v", {}),
         RegisterWithFacts(RegisterVolumes(()), {}),
         IfUnchanged(RegisterVolumes(()), {}),
+        ApplyPlan((), {}),
         OnlyIf(SetFacts("default", "v", {}), {}),
     )
     return level({type(command): command for command in plain}[kind])

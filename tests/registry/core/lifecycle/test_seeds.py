@@ -34,6 +34,12 @@ def test_no_disk_is_lost_or_shared_when_volumes_get_other_names_and_labels():
     assert min(seen["renamed"], seen["RestoreVolume"], seen["restored"]) > 0
 
 
+def test_no_disk_is_lost_or_shared_when_plans_move_volumes():
+    acts = ["create", "create_from_class", "move", "move", "mount", "deregister", "delete", "take_snapshot", "schedule"]
+    seen = sum((World(seed, acts).run() for seed in range(12)), Counter())
+    assert min(seen["ApplyPlan"], seen["restored"]) > 0
+
+
 def test_a_dialog_deletes_only_the_disk_that_it_showed_and_as_it_said():
     acts = ["create", "create_from_class", "delete", "revert", "bring_back", "change_bin", "hesitate", "hesitate"]
     seen = sum((World(seed, acts).run() for seed in range(12)), Counter())

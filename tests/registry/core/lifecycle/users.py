@@ -1,6 +1,6 @@
 """What the simulation's users and operators do, slips included. Each act tells the witness what it has asked for."""
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from tests.registry.core.lifecycle.fleet import NODES, SECRETS, wanted
 from tests.registry.core.lifecycle.witness import key_of
@@ -10,6 +10,7 @@ from volstore.registry.core.classes.rows import GuardedClass, Schedule
 from volstore.registry.core.conditions.commands import OnlyIf
 from volstore.registry.core.conditions.traits import time_in_bin
 from volstore.registry.core.facts.commands import RegisterWithFacts, SetFacts
+from volstore.registry.core.facts.values import own_facts
 from volstore.registry.core.kept.commands import (
     DeleteKept,
     EmptyBin,
@@ -32,6 +33,8 @@ from volstore.registry.core.lifecycle.commands import (
     WantedSnapshot,
 )
 from volstore.registry.core.lifecycle.rows import CLEAN_UP
+from volstore.registry.core.plans.commands import ApplyPlan
+from volstore.registry.core.plans.volumes import SetVolume
 from volstore.registry.core.schedules.commands import SetSchedule
 from volstore.registry.core.schedules.rows import OFF
 from volstore.registry.core.volumes import labels
@@ -54,7 +57,7 @@ class Users:
         further += (self.bring_back, self.end_kept, self.revert, self.forget_snapshot, self.rename, self.replace)
         self._acts = (self.create, self.delete, *further)
         self._weights = [3, draw.choice((1, 3)), *(draw.choice((0, 1, 1, 4)) for _ in further)]
-        only_if_favoured = self.protect, self.make_room, self.undo, self.edit, self.hesitate, self.change_bin
+        only_if_favoured = self.protect, self.make_room, self.undo, self.edit, self.hesitate, self.change_bin, self.move
         self._dialogs = []
         if favourites := [act for act in (*self._acts, *only_if_favoured) if act.__name__ in world.favoured]:
             self._acts, self._weights = favourites, [world.favoured.count(act.__name__) for act in favourites]
@@ -287,6 +290,17 @@ class Users:
             disk = self._witness.disk_of(volume)
             self._witness.pardon(disk)
             self._witness.give(disk, (volume.namespace, new_id))
+
+    def move(self):
+        """A plan gives a registered or kept volume another ID, whose present volume is deregistered."""
+        volume, kept, new_id = self._volume(), self._draw.choice((None, self._kept())), self._key()[1]
+        volume, source = (kept.volume, {"kept": kept.id}) if kept else (volume, {"former": key_of(volume)})
+        given = replace(Volume(*astuple(volume)[: len(Volume.__struct_fields__)]), id=new_id)
+        facts = kept.facts if kept else own_facts(self._world.state, volume)
+        if self._does(ApplyPlan((SetVolume(given, facts, arrives=True, keeps_capacity=True, **source),), {})):
+            disk = self._witness.disk_of(volume)
+            self._witness.pardon(disk)
+            self._witness.give(disk, key_of(given))
 
     def replace(self):
         """A volume is deleted, its service makes a new one, and the former comes back under another ID."""

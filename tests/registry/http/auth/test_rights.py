@@ -114,7 +114,8 @@ ADMITTED = [
     (CLAIMS, "moveVolume"),
     ({"manager"}, "setServiceState"),
     (READS | WRITES | {"elsewhere"}, "planVolumes"),
-    (REGISTERS, "registerVolumes putVolumes parseVolumeFile restoreVolume"),
+    (READS | WRITES | {"elsewhere", "operator write"}, "planRegistry listDefinitions"),
+    (REGISTERS, "registerVolumes putVolumes parseVolumeFile restoreVolume applyPlan"),
     ({"read-job"}, "listAllocations readAllocation"),
     # The right in any namespace is enough to learn that an ID is unknown.
     (NODES | READS | WRITES | {"elsewhere"}, "readVolumeOperation"),

@@ -22,6 +22,8 @@ BODIES: dict[str, Any] = {
     "reportCopyChecks": {"Checks": [{"CopyID": "1", "Mark": 1}]},
     "reportCopies": {"Copies": [{"PluginID": "plugin-id1", "ExternalID": "v", "CopyID": "1"}], "Erased": ["2"]},
     "reportExpansion": {"PluginID": "plugin-id1", "ExternalID": "v", "CapacityBytes": 1},
+    "planRegistry": {"Objects": [{"Kind": "volume", "Definition": volume("v") | {"Namespace": "default"}}]},
+    "applyPlan": {"Objects": [{"Kind": "volume", "Definition": volume("w") | {"Namespace": "default"}}]},
     "planVolumes": {"Volumes": [volume("v")]},
     "putVolumes": {"Volumes": [volume("v")]},
     "reportNode": {"Name": "v", "CSINodePlugins": {"plugin-id1": {"Healthy": True}}},

@@ -6,11 +6,11 @@ The real decision is made by `rights.Acl`. A test checks that both always agree.
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from volstore.registry.api.acl.policy_parser import OPERATOR_CAPABILITIES
 from volstore.registry.core.acl.rights import (
     AREAS,
     CAPABILITIES,
     DENY,
-    OPERATOR_CAPABILITIES,
     glob_matches,
     granted_by,
     most_specific,

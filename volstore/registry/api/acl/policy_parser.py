@@ -20,6 +20,11 @@ _SHOWN = 512
 _NAME = re.compile(r"[a-zA-Z0-9*-]{1,128}", re.ASCII)
 _POOL_NAME = re.compile(r"[a-zA-Z0-9*_-]{1,128}", re.ASCII)
 
+READ_DEFINITIONS = "definitions-read"
+"""This capability of the operator lets a token export and plan objects of all kinds but volumes, without secrets. No
+command asks for it, so it needs no feature level."""
+OPERATOR_CAPABILITIES = rights.OPERATOR_CAPABILITIES | {READ_DEFINITIONS}
+
 
 class PolicyError(ValueError):
     """The text is no valid policy. The message is Nomad's, as far as its parser's texts can be reproduced."""
@@ -77,8 +82,8 @@ def read_policy(text: str, *, strict: bool = True) -> tuple[rights.Rules, Beside
         if level is not None and level not in rights.AREAS[area] and not alone:
             raise PolicyError(f"Invalid {area} policy: &acl.{area.capitalize()}Policy{{Policy:{_quoted(level)}}}")
     for capability in granted:
-        if capability not in rights.OPERATOR_CAPABILITIES:
-            known = ", ".join(sorted(rights.OPERATOR_CAPABILITIES))
+        if capability not in OPERATOR_CAPABILITIES:
+            known = ", ".join(sorted(OPERATOR_CAPABILITIES))
             raise PolicyError(f"Invalid operator capability '{_cut(capability)}', one of: {known}")
     if rights.DENY in granted:
         areas["operator"] = rights.DENY

@@ -28,7 +28,7 @@ def _is_a_machines(access: Access, token: AclToken) -> bool:
     return is_a_servers(token) or bool(_node_of(token)) or token.type in (SERVER_TYPE, *NODE_TYPES)
 
 
-def _machines(state: State) -> set[str]:
+def machines(state: State) -> set[str]:
     """The IDs of the nodes that have a node agent or a token of their own."""
     return {*state.attachments.hosts.rows, *filter(None, map(_node_of, state.access.tokens))}
 
@@ -44,8 +44,8 @@ class RestoredAccess:
         self._present, self._backup = present.access, backup.access
         self._is_news = is_news
         self._has_servers = any(map(is_a_servers, present.access.tokens))
-        self._nodes = _machines(present) | (_machines(backup) - removed if is_news else set())
-        self._gone = _machines(backup) - self._nodes
+        self._nodes = machines(present) | (machines(backup) - removed if is_news else set())
+        self._gone = machines(backup) - self._nodes
 
     def tokens(self) -> tuple[list[AclToken], list[AclToken]]:
         """Return the present tokens that stay, and the backup's tokens that are taken."""
