@@ -122,11 +122,13 @@ class _Bench:
                 )
                 await asyncio.sleep(0.05)
 
+        async def client(first: int) -> None:
+            for number in range(first, int(2 * self.seconds * RATE), CLIENTS):
+                await asyncio.sleep(began + number / RATE - time.perf_counter())
+                writes.append(await self.register(leader))
+
         watching = asyncio.create_task(watch())
-        for number in range(int(2 * self.seconds * RATE)):
-            await asyncio.sleep(began + number / RATE - time.perf_counter())
-            writes.append(asyncio.create_task(self.register(leader)))
-        await asyncio.gather(*writes)
+        await asyncio.gather(*map(client, range(CLIENTS)))
         watching.cancel()
         rate = len(writes) / (time.perf_counter() - began)
         note = f"the median is {short(median(lags))} s; {short(rate)} writes a second"
