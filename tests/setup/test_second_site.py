@@ -1,6 +1,7 @@
 """Real servers from `volstore setup` in two sites: learners, a switch, a takeover, and the first site's return."""
 
 import shutil
+import ssl
 from contextlib import contextmanager
 from dataclasses import replace
 
@@ -9,6 +10,8 @@ import pytest
 from tests.process.sites import a_site, restart
 from tests.waiting import wait_until
 from volstore.client import ClientError, HttpError, SyncClient
+from volstore.hosts.node.registry import Identity, Registry
+from volstore.hosts.node.work import RegistryUnavailable
 from volstore.setup.services import Processes, Service
 
 FIRST, SECOND = ("s1", "s2", "s3"), ("s4", "s5")
@@ -208,3 +211,24 @@ def test_a_client_prefers_voters_unless_it_was_given_only_learners():
         assert (asked(both), asked(local)) == ("s4", "s4")
         wait_until(lambda: (asked(local), asked(both)) == ("s4", "s1"))
         assert asked(local) == "s4"
+
+
+async def test_a_restarted_node_agent_does_not_go_back(tmp_path):
+    async def leader(*names):
+        urls = tuple(f"https://127.0.0.1:{site.ports[name]}" for name in names)
+        tls = ssl.create_default_context(cafile=site.folder / "s1/ca.pem")
+        async with Registry(urls, Identity("n1", ""), tls=tls, token_file=None) as registry:
+            registry.remember_in(tmp_path / "successor")
+            return (await registry.ask("GET", "/v1/status/leader")).json
+
+    with two_sites(("s1",), ("s4",)) as site:
+        kill(site, "s1")
+        take_over(site, "s4")
+        assert await leader("s4") == f"127.0.0.1:{site.ports['s4'] + 1}"
+        kill(site, "s4")
+        boot(site, "s1")
+        register(site.client("s1"), "old")
+        with pytest.raises(RegistryUnavailable, match="remove the file `successor`"):
+            await leader("s1")
+        (tmp_path / "successor").unlink()
+        assert await leader("s1") == f"127.0.0.1:{site.ports['s1'] + 1}"

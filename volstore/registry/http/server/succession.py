@@ -35,7 +35,8 @@ class Succession:
             return
         if not why and seen and (other := Lineage.of(seen)) is not None and other.succeeds(own):
             why = (
-                "this client has used a cluster that has taken over from this one. If that is wrong, restart the client"
+                "this client has used a cluster that has taken over from this one. If that cluster is lost for good, "
+                "restart the client. On a node, first remove the file `successor` from the node agent's state directory"
             )
         if why:
             raise NoLeader(may_happen=None if isinstance(endpoint, Read) else False, fault=why)
