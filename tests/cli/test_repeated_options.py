@@ -4,6 +4,8 @@ import pytest
 
 from tests.cli.conftest import write
 from tests.cli.volumes.helpers import block
+from volstore.registry.api.volumes import body
+from volstore.registry.http.json.schema import SchemaError
 
 
 @pytest.fixture
@@ -39,3 +41,9 @@ async def test_a_wrong_option_does_not_exit_like_a_plan(cli, words):
 async def test_a_filters_error_shows_a_form_that_works(labelled, cli, wrong, cure):
     assert f"write a test like {cure} or" in (await cli("volume", "status", "--filter", wrong)).stderr
     assert "both" in (await cli("volume", "status", "--filter", cure)).stdout
+
+
+async def test_an_unknown_field_is_told_where_the_labels_are(labelled, cli):
+    assert 'write a test like Meta["' in (await cli("volume", "status", "--filter", 'owner == "shop"')).stderr
+    with pytest.raises(SchemaError, match=r"expected one of: .* Meta, "):
+        body.VOLUME.read({"ID": "v", "Labels": {"a": "1"}})

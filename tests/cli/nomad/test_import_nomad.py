@@ -10,6 +10,7 @@ import pytest
 
 from tests.cli.conftest import Cli, Registries, write
 from tests.cli.recorded import RecordedServer, steps
+from tests.cli.volumes.helpers import block
 from tests.process.agents import until
 from tests.registry.core.machine import allocation
 from tests.registry.http.registry import InProcessRegistry
@@ -149,6 +150,14 @@ async def test_an_allocation_with_two_volumes_is_copied(both: Both, cli: Cli) ->
     await cli("volume", "apply", f"-address={os.environ['NOMAD_ADDR']}", "second.hcl")
     both[0].apply(ClaimVolume("default", "second", "a1", WRITE))
     assert (await cli("import", "nomad")).stdout == "Copied 18 node(s), 3 volume(s) and 2 claim(s)\n"
+
+
+async def test_shares_with_one_external_id_are_refused_with_a_cure(both: Both, cli: Cli) -> None:
+    write("shares.hcl", "".join(block(id, 'external_id = "nfs"', f'context {{ share = "/{id}" }}') for id in "xy"))
+    assert (await cli("volume", "register", f"-address={os.environ['NOMAD_ADDR']}", "shares.hcl")).code == 0
+    copied = await cli("import", "nomad")
+    assert (copied.code, 'give each its own, such as "nfs#y"' in copied.stderr) == (1, True)
+    assert (bool(both[1].state.volume("default", "x")), both[1].state.volume("default", "y")) == (True, None)
 
 
 async def test_a_namespace_that_nomad_lacks_is_not_made(both: Both, cli: Cli) -> None:

@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+from pathlib import Path
 
 import pytest
 
@@ -175,6 +176,7 @@ async def test_a_class_does_not_lose_its_bin_in_silence(site):
         ("x.hcl", 'name = "x"\nquota = "small"', "x.hcl:2]"),
         ("x.hcl", '\nnamespace "shop" {\n  policy = "wirte"\n}', 'x.hcl:3:3: "wirte" is no policy'),
         ("x.hcl", 'namespace "shop" {\n  polcy = "write"\n}', "x.hcl:2]"),
+        ("x.hcl", "# volstore description: Shop\n" + rules("shop"), "x.hcl:1:1: write the description in quotes"),
         ("x.hcl", "# nothing\n", "x.hcl:1:1: there is no object in it"),
         ("x.hcl", '\ncolour = "red"', "x.hcl:2:1: the key colour doesn't tell"),
         ("x.hcl", 'plugin "x" { a = 1 }', "x.hcl:1:1: a plugin is an empty block"),
@@ -193,3 +195,11 @@ async def test_a_class_does_not_lose_its_bin_in_silence(site):
 )
 async def test_bad_input_names_its_file_and_line(site, name, text, told):
     assert told in await site.refused(BASE | {name: text})
+
+
+async def test_a_link_under_another_name_is_another_policy(site):
+    check_out(BASE | {"a.hcl": '# volstore description: "Shop"  \n' + rules("shop")})
+    Path("git/b.hcl").symlink_to("a.hcl")  # noqa: ASYNC240
+    assert (await site("apply", "git")).code == 0
+    assert {row.name: row.description for row in site.state.access.policies} == {"a": "Shop", "b": "Shop"}
+    assert "looks like that of a policy" in (await site("volume", "apply", "git")).stderr

@@ -18,7 +18,7 @@ WRITER_ONLY = 'namespace "*" { capabilities = ["csi-read-volume", "csi-write-vol
         (volume("shop/db", "1", A), "the registered volume is outside the filter"),
         (volume("shop/new", "9"), "its file puts it outside the filter"),
         (volume("shop/own", "3", A), "its file puts it outside the filter"),
-        (volume("billing/new", "9", B), "its file puts it outside the namespace"),
+        (volume("billing/new", "9", B), "its file puts it outside the scope"),
         (volume("shop/new", "1", B), 'shop/db has the external ID "1" too'),
         (volume("shop/gone", "2", B), "the kept volume shop/gone, which is outside the scope"),
         (volume("shop/new", "1", B, "shares_disk = true", 'subdirectory = "x"'), "differs from that of shop/db"),

@@ -2,11 +2,13 @@
 
 import asyncio
 import json
+import re
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
-from tests.cli.conftest import write
+from tests.cli.conftest import read, write
 from tests.process.agents import until
 from tests.registry.api.lifecycle.agent import Agent
 from tests.registry.http.conftest import SETTINGS, quiet_log, serve
@@ -190,6 +192,23 @@ async def test_exported_files_grow_their_disks_and_never_take_that_back(volume, 
     write("new.hcl", one.replace("1MiB", "3MiB"))
     await volume("apply new.hcl")
     assert max(disk.size for disk in agent.driver.disks.values()) == 3 * MIB
+
+
+async def test_a_created_volume_is_pruned_brought_back_and_renamed_with_its_disk(volume, agent):
+    for id in ("db", "other"):
+        await volume(f"create {id} --class fast")
+    await volume("export -o git")
+    exported, prune = read("git/default/db.hcl"), "apply --yes --prune --namespace=default git"
+    write("git/default/db.hcl", 'type = "csi"\nid = "db"\nclass = "fast"\n')
+    assert "write: external_id = " in await volume(prune, 1)
+    write("git/default/db.hcl", re.sub(r"(external_id *= \")", r"\1wrong", exported))
+    assert "its external ID cannot be updated" in await volume(prune, 1)
+    Path("git/default/db.hcl").unlink()  # noqa: ASYNC240
+    assert "1 deregistered" in await volume(prune)
+    for id, done in (("db", "1 restored"), ("renamed", "1 moved"), ("db", "1 moved")):
+        write("git/default/db.hcl", exported.replace('"db"', f'"{id}"', 1))
+        assert done in await volume(prune)
+    assert (await volume("export db"), len(agent.driver.disks)) == (exported, 2)
 
 
 @pytest.mark.parametrize("fails", [False, True])

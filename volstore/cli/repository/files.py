@@ -127,7 +127,7 @@ def files_in(paths: Sequence[str], *, may_be_empty: Callable[[Path], bool] = lam
             continue
         try:
             is_known = Path(path).resolve() in seen
-            files = list(_walk(Path(path), _root_of(Path(path)), seen, found))
+            files = list(_walk(Path(path), root_of(Path(path)), seen, found))
         except OSError as error:
             raise Failed(f"Failed to read {error.filename or path}: {error.strerror}") from None
         if not (files or is_known or may_be_empty(Path(path))):
@@ -136,7 +136,7 @@ def files_in(paths: Sequence[str], *, may_be_empty: Callable[[Path], bool] = lam
     return found
 
 
-def _root_of(folder: Path) -> Path:
+def root_of(folder: Path) -> Path:
     """The top of the folder's repository. Without git, that is the current folder if it is above the folder."""
     folder, here = folder.resolve(), Path.cwd()
     top = next((above for above in (folder, *folder.parents) if (above / ".git").exists()), None)
@@ -162,8 +162,8 @@ def _walk(folder: Path, root: Path, seen: set[Path], found: Found) -> Iterator[s
             _skip(entry, "its name doesn't end in .hcl or .json", found)
         elif not stat.S_ISREG(mode):
             raise Failed(printable(f"Failed to read {entry}: it is no regular file"))
-        elif target not in seen:
-            seen.add(target)
+        elif (known := target / entry.name) not in seen:  # Under another name, the same rules are another policy.
+            seen.add(known)
             yield str(entry)
 
 

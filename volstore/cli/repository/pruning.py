@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from volstore.cli.repository.files import FOLDERS, SUFFIXES, YAML, Found, Name
+from volstore.cli.repository.files import FOLDERS, SUFFIXES, YAML, Found, Name, root_of
 from volstore.common.text import printable
 from volstore.formats.hcl.registry_file import FileError, parse
 from volstore.protocol import plans
@@ -64,8 +64,11 @@ class Scope:
         folders = [folder.resolve() for folder in self.folders]
         for folder in folders:
             is_part = folder.parent.name == name and not self.filter
-            beside = [folder.parent / name, folder.parent / FOLDERS[plans.VOLUME] / name, folder.parent.parent / name]
-            for own in [folder.parent] if is_part else beside[: 3 if name in FOLDERS.values() else 2] * is_absent:
+            near = [folder.parent / name, folder.parent / FOLDERS[plans.VOLUME] / name, folder.parent.parent / name]
+            beside = [
+                own for own in near[: 3 if name in FOLDERS.values() else 2] if own.is_relative_to(root_of(folder))
+            ]
+            for own in [folder.parent] if is_part else beside * is_absent:
                 files = (file for file in own.rglob("*") if file.suffix.lower() in SUFFIXES)
                 if any(not any(map(file.is_relative_to, folders)) for file in files):
                     return own

@@ -4,7 +4,6 @@ Volumes, namespaces and policies have Nomad's files. Nomad has none for roles, a
 are the API's JSON, which every other kind may be too.
 """
 
-import json
 import re
 from pathlib import PurePath
 from typing import NamedTuple
@@ -31,9 +30,9 @@ _OF_THE_API = {
     ),
 }
 _TELLING = {
+    **dict.fromkeys(("volume", "volumes", "plugin_id", "external_id"), plans.VOLUME),
     **dict.fromkeys(("authmethod", "bindtype", "bindname", "selector"), plans.BINDING_RULE),
     **dict.fromkeys(("config", "tokenlocality", "maxtokenttl"), plans.AUTH_METHOD),
-    **dict.fromkeys(("volume", "volumes", "plugin_id", "external_id"), plans.VOLUME),
     "policies": plans.ROLE,
     "rules": plans.POLICY,
     "registered": plans.PLUGIN,
@@ -41,7 +40,7 @@ _TELLING = {
 """Each of these keys belongs to the files of only one kind."""
 _MARKS: dict[str, Definition] = {plans.PLUGIN: {"Registered": True}, plans.POLICY: {"Rules": ""}}
 _OF_POLICIES = {"namespace", "host_volume", "node_pool", "agent", "node", "operator", "quota", "plugin", "sentinel"}
-_DESCRIPTION = re.compile(r'# volstore description: ("(?:[^"\\\n]|\\["\\/bfnrt]|\\u[0-9a-fA-F]{4})*")\n')
+_DESCRIPTION = re.compile(r"\s*# *volstore description:(.*)\n")
 """Nomad's file of a policy has only the rules. So an export puts the description into a comment on the first line."""
 
 
@@ -64,6 +63,10 @@ def parse(source: str, name: str, kind: str = "") -> Content:
         first = content[0] if isinstance(content, list) and content else content
         if is_json and isinstance(first, tuple) and any(item.name == SAVED_PLAN for item in first):
             return Content(SAVED_PLAN, [], [])
+        if kind == plans.VOLUME and isinstance(first, tuple) and (other := _told_by(first)) not in ("", kind):
+            raise fields.FieldError(
+                f"this is no volume's file, and looks like that of a {other}; volstore apply takes all kinds"
+            )
         if (kind := kind or _kind_of(first)) == plans.VOLUME:
             found = volume_file.of_content(content, is_json, name)
             return Content(kind, found.volumes, found.warnings)
@@ -83,14 +86,15 @@ def _names(items: Items) -> set[str]:
     return {item.name.lower() for item in items}
 
 
-def _kind_of(items: Value) -> str:
-    if not (isinstance(items, tuple) and items):
-        raise fields.FieldError("there is no object in it; delete the file if that is what you mean")
+def _told_by(items: Items) -> str:
+    """Return the kind that the keys tell, or ""."""
     names = _names(items)
     blocks = {item.name.lower() for item in items if isinstance(item.value, tuple | list)}
+    if names >= {"id", "pluginid"}:
+        return plans.VOLUME
     if telling := next((kind for name, kind in _TELLING.items() if name in names), ""):
         return telling
-    if "class" in blocks or ("pluginid" in names and "id" not in names):
+    if "class" in blocks or "pluginid" in names:
         return plans.CLASS
     if names & {"id", "type"}:
         return plans.VOLUME
@@ -98,8 +102,14 @@ def _kind_of(items: Value) -> str:
         return plans.PLUGIN
     if blocks & _OF_POLICIES:
         return plans.POLICY
-    if names & {"name", "description"}:
-        return plans.NAMESPACE
+    return plans.NAMESPACE if names & {"name", "description"} else ""
+
+
+def _kind_of(items: Value) -> str:
+    if not (isinstance(items, tuple) and items):
+        raise fields.FieldError("there is no object in it; delete the file if that is what you mean")
+    if kind := _told_by(items):
+        return kind
     raise fields.FieldError(
         f"the key {fields.cut(items[0].name)} doesn't tell what the file describes: a volume has id and type, a "
         'namespace has name, a policy has blocks such as namespace "NAME", and others are class "NAME" or plugin "ID"',
@@ -110,9 +120,17 @@ def _kind_of(items: Value) -> str:
 def _policy(source: str, name: str) -> Definition:
     """A policy is named after its file. A name has no dot, so shop.policy.hcl is the policy shop."""
     policy = {"Name": PurePath(name).name.partition(".")[0], "Rules": source}
-    if found := _DESCRIPTION.match(source):
-        return policy | {"Description": json.loads(found[1], strict=False), "Rules": source[found.end() :]}
-    return policy
+    if not (found := _DESCRIPTION.match(source)):
+        return policy
+    try:
+        description = json_form.parse_value(found[1])
+    except HclError:
+        description = None
+    if not isinstance(description, str):
+        raise fields.FieldError(
+            'write the description in quotes: # volstore description: "…"', (found[0].count("\n"), 1)
+        )
+    return policy | {"Description": description, "Rules": source[found.end() :]}
 
 
 def _objects(kind: str, items: Value, is_json: bool) -> list[Definition]:
@@ -141,6 +159,8 @@ def _of_the_api(kind: str, items: Items) -> Definition:
     found: Definition = {}
     for item in items:
         if (name := known.get(item.name.lower())) is None:
+            if not item.value:
+                continue  # Nomad's answers have further fields, which are empty unless somebody uses them.
             raise fields.unknown(item, _OF_THE_API[kind], f"a {kind}")
         if name in found:
             raise fields.FieldError(f"{name} is there twice", item.place)

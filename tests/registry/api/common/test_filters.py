@@ -114,7 +114,8 @@ async def test_an_unknown_field_is_refused_in_nomads_words(api: Api, path: str) 
     assert (status, text) == (
         400,
         "failed to read result page: error finding value in datum: /name at part 0: couldn't find key: struct field "
-        'with name "name"',
+        'with name "name"; write a test like Meta["cost-centre"] == "0420" or ID == "db", and join tests with and, or, '
+        "not",
     )
 
 

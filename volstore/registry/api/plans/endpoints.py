@@ -137,10 +137,16 @@ class _Plan:
     homes: dict[Key, str]
 
 
+def _refuse_during_upgrade(state: State) -> None:
+    """Answer as a server of 0.8 does, so that commands take their way for such servers. Exports wait too, because such
+    a server would store the placeholder among an export's mount flags in place of the password."""
+    if not state.has(levels.PLANS):
+        raise ApiError(404, "exports and plans of the whole registry begin once all servers are upgraded")
+
+
 async def _plan(call: http.Call, files: Files, *, to_apply: bool) -> _Plan:
     planning = Planning(call, to_apply=to_apply)
-    if not planning.state.has(levels.PLANS):
-        raise ApiError(404, "plans of the whole registry begin once all servers are upgraded")  # As 0.8 answers.
+    _refuse_during_upgrade(planning.state)
     objects, volumes = ObjectPlanner(planning, files), VolumePlanner(planning, files)
     token = http.LENIENCE.set(None)  # A misspelt field in a file is an error, and not only a warning.
     try:
@@ -254,6 +260,7 @@ def _definitions(call: http.Call) -> http.Query:
         raise ApiError(400, f'Invalid kind: "{http.printable(kind)}" is none of {", ".join(plans.KINDS)}')
 
     def page(state: State) -> list[Definition]:
+        _refuse_during_upgrade(state)
         rights = call.caller.rights(state)
         if kind != plans.VOLUME:
             if not sees_all(rights):
@@ -311,7 +318,7 @@ DEFINITIONS = http.Read(
         http.NEXT_TOKEN,
         *http.READS,
     ),
-    statuses=(400,),
+    statuses=(400, 404),
     ask=_definitions,
     blocking=False,
 )

@@ -29,6 +29,7 @@ from volstore.registry.http import toolkit as http
 from volstore.registry.http.errors import ApiError
 
 _DECLARED = ("ID", "Name", "Namespace", "ExternalID", "PluginID", "Meta", "Context", "Parameters", "MountOptions")
+_EXAMPLE = 'Meta["owner"] == "shop"'
 _SCOPED = Record({name: lists.VOLUME.fields[name] for name in _DECLARED}, "structs.CSIVolume")
 """A scope's filter sees only fields that a volume's trace covers, so no volume can leave the scope unnoticed."""
 
@@ -165,7 +166,7 @@ class Planning:
         try:
             return self._passes is None or self._passes.begin()((volume, None))
         except EvaluationError as error:
-            raise BadFilter(f"{error}; the filter of a plan sees {', '.join(_DECLARED)}") from None
+            raise BadFilter(f"{error}; the filter of a plan sees {', '.join(_DECLARED)}, as in {_EXAMPLE}") from None
 
     def has(self, volume: Volume) -> bool:
         return self.has_namespace(volume.namespace) and self.passes(volume)

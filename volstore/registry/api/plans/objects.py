@@ -53,7 +53,8 @@ class ObjectPlanner:
         self.done += [entry for entry, _ in refused]
 
     async def after_volumes(self) -> None:
-        await self._remove([entry for entry in self._removals if entry not in self.done], is_last=True)
+        done = set(self.done)
+        await self._remove([entry for entry in self._removals if entry not in done], is_last=True)
         for entry in self.done:
             await self._planning.pause()
             with entry.refusing():
@@ -121,7 +122,8 @@ class ObjectPlanner:
                 continue
             if not sees_all(planning.rights):
                 if planning.to_apply:
-                    raise http.Denied(403, "Permission denied: to prune more than volumes takes a management token")
+                    text = "to prune more than volumes takes a management token; give --kind=volume"
+                    raise http.Denied(403, f"Permission denied: {text}")
                 planning.unchecked[f"which objects would be deleted; that takes {_RIGHT}"] = None
                 yield Entry(EntryView(kind=name, name="*", action=plans.UNKNOWN))
                 continue

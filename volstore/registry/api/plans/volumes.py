@@ -35,9 +35,9 @@ from volstore.registry.health.volumes import full_namespaces
 from volstore.registry.http import toolkit as http
 from volstore.registry.http.errors import ApiError
 
+_OF_ITS_DISK = ("ExternalID", *(fact.api_name for fact in volume_facts.FACTS if fact.of_disk))
 _SAFEGUARDS = (
-    "ExternalID",
-    *(fact.api_name for fact in volume_facts.FACTS if fact.of_disk),
+    *_OF_ITS_DISK,
     *(fact.api_name for fact in (volume_facts.SCHEDULE, volume_facts.BACKUP_SCHEDULE, volume_facts.BACKUP_THINNING)),
 )
 """A file must not drop these by leaving them out. The volume would show other files, or another schedule would prune
@@ -136,6 +136,8 @@ class VolumePlanner:
                 )
                 found[key] = entry = Entry(view, DeregisterVolume(*key))
                 planning.look(entry, plans.VOLUME, *key)
+                if volume.external_id:  # Another volume of the disk decides whether this one is kept.
+                    planning.look(entry, DISK, *disk_of(volume))
                 self._pairing.leaves(volume)
                 is_kept = volume.external_id and not stored_secrets.are_lost_by_deregister(self._state, volume)
                 if stored_secrets.has_any(volume) and not is_kept:
@@ -175,7 +177,7 @@ class VolumePlanner:
             view.action = plans.NONE
             return
         if not planning.has(given):
-            where = "filter: give it what the filter asks for" if planning.has_namespace(it.key[0]) else "namespace"
+            where = "filter: give it what that asks for" if planning.has_namespace(it.key[0]) else "scope: widen that"
             raise ApiError(409, f"its file puts it outside the {where}, or apply without --prune")
         if not it.arrives and planning.call.service.settings.strict_register:
             raise ApiError(409, f"the volume already exists, and {merging.STRICT_REGISTER}", VOLUME_EXISTS)
@@ -346,7 +348,8 @@ def _keep_safeguards(file: Definition, stored: Definition, *, is_made_here: bool
     lacking = [name for name in guarded if name in stored and name not in file]
     if secrets.flags_of(file) == [REDACTED] and secrets.flags_of(public) not in ([], [REDACTED]):
         lacking.append("MountOptions")  # A rebuilt registry would lack the harmless flags.
+    fixed = (*_OF_ITS_MAKING, *(_OF_ITS_DISK if is_made_here else ("ExternalID",)))
     resets = {"Protected": "protected = false", "MountOptions": "mount_options {}"}
-    free = [resets.get(name, f'{FILE_NAMES[name]} = ""') for name in lacking if name not in _OF_ITS_MAKING]
+    free = [resets.get(name, f'{FILE_NAMES[name]} = ""') for name in lacking if name not in fixed]
     if lacking:
         raise lost(as_lines(public, lacking), f". To drop that on purpose, write {', '.join(free)}" * bool(free))

@@ -129,7 +129,7 @@ def _use_refusal(draft: Draft, step: Step) -> Refusal | None:
             )
         case _:
             return None
-    user = min(users, default="")
+    user = next(iter(users), "")
     return (
         Refusal(409, f"it can't be removed, because {user} uses it: keep its file, or end that use") if user else None
     )
