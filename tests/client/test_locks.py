@@ -3,12 +3,13 @@
 import asyncio
 import json
 import os
+import threading
 import time
 
 import pytest
 
 from tests.registry.http.conftest import api as api
-from volstore.client import Client, Connection, HttpError, SyncClient, Unreachable, Volume
+from volstore.client import Client, Connection, HttpError, SyncClient, Unreachable, Volume, threads
 from volstore.client.over_aiohttp import OverAiohttp
 from volstore.registry.api.claims.lines import Lines
 from volstore.registry.core.cluster_commands import NoteLeader
@@ -294,3 +295,21 @@ async def test_another_thread_ends_a_blocking_call(api, client, call):
         await asyncio.wait_for(calling, 20)
     await until(lambda: not len(api.registry.watch))
     assert holders(api) == ["first"]
+
+
+def test_a_fork_waits_for_a_thread_that_sets_up_tls(monkeypatch):
+    monkeypatch.setattr(threads._ForkGate, "LONGEST", 20)
+    is_inside, steps = threading.Event(), []
+
+    def set_up():
+        with threads.without_fork():
+            is_inside.set()
+            time.sleep(0.02)
+            steps.append("done")
+
+    (thread := threading.Thread(target=set_up)).start()
+    is_inside.wait()
+    if not (child := os.fork()):
+        os._exit(len(steps))
+    thread.join()
+    assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 1
