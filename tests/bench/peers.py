@@ -1,7 +1,8 @@
 """Three servers of volstore against three of Nomad, and against three members of etcd.
 
 All are on loopback, with mutual TLS between them, and sync on every disk. wrk asks over HTTPS with a token, except in
-the *plain* rows, which have clusters of their own. A command carries about 400 bytes. The peers run side by side and
+the *plain* rows, which have clusters of their own. A command carries about 400 bytes. Reads ask for all volumes in a
+random order, with a client token. The peers run side by side and
 get their load in turn, so that a ratio holds when the machine's speed drifts. Figures are medians of the rounds.
 """
 
@@ -25,7 +26,7 @@ from tests.bench.bare import BareAgent, bare
 from tests.bench.bodies import as_go_sends_it
 from tests.bench.connections import request
 from tests.bench.etcd import etcd, etcd_leader, etcd_version
-from tests.bench.installed import bootstrap, certificates, client_session, installed, with_plain_http
+from tests.bench.installed import TOKEN, bootstrap, certificates, client_session, installed, with_plain_http
 from tests.bench.loads import apart, grpc_puts, wrk
 from tests.bench.nomad import NomadAgent, nomad, nomad_version, run_plugin
 from tests.bench.options import Options
@@ -36,7 +37,8 @@ from tests.process.agents import Agent, add_plugin, get, until
 
 FILLER = "x" * 280
 LISTED = 5000
-_LIST, _ONE = "/v1/volumes?type=csi", "/v1/volume/csi/listed-0"
+_LIST = "/v1/volumes?type=csi"
+_READER = 'namespace "default" { capabilities = ["csi-read-volume"] }'
 _BATCH = 250
 _SETTLES = 3.0
 """Seconds between two faults. A server that has just started takes no part in a quick election."""
@@ -55,6 +57,7 @@ class Servers:
     ) -> None:
         self._session, self._agents, self._seconds = session, agents, seconds
         self.leader, self.follower = agents[:2]
+        self._volumes, self._token = LISTED, TOKEN
 
     async def find_leader(self) -> None:
         """Return when all name the same one."""
@@ -69,13 +72,23 @@ class Servers:
         self.follower = next(agent for agent in self._agents if agent is not self.leader)
 
     async def fill(self, volumes: int) -> None:
+        """Register so many volumes, and make the client token that reads them."""
         for start in range(0, volumes, _BATCH):
             ids = [f"listed-{number}" for number in range(start, min(start + _BATCH, volumes))]
             body = {"Volumes": [json.loads(as_go_sends_it(id, id))["Volumes"][0] for id in ids]}
-            async with self._session.put(f"{self.leader.url}/v1/volume/csi/{ids[0]}", json=body) as response:
-                assert response.status == 200, await response.text()
+            await self._put(f"volume/csi/{ids[0]}", body)
         _, listed = await get(self._session, self.leader.url + _LIST)
         assert len(listed) == volumes, listed[:3]
+        self._volumes = volumes
+        if self.leader.url.startswith("https:"):  # The plain clusters have no access control.
+            await self._put("acl/policy/reader", {"Name": "reader", "Rules": _READER})
+            made = await self._put("acl/token", {"Type": "client", "Policies": ["reader"]})
+            self._token = json.loads(made)["SecretID"]
+
+    async def _put(self, path: str, body: object) -> str:
+        async with self._session.put(f"{self.leader.url}/v1/{path}", json=body) as response:
+            assert response.status == 200, await response.text()
+            return await response.text()
 
     def mib(self) -> float:
         return resident_mib(agent.process.pid for agent in self._agents)
@@ -87,15 +100,27 @@ class Servers:
         found = load()
         return {**found, "cpu_us": (processor_seconds(pids) - before) * 1e6 / found["requests"]}
 
-    def reads(self, path: str, clients: int, *, at_follower: bool = False) -> Figures:
-        return wrk("once.lua", (self.follower if at_follower else self.leader).url, clients, self._seconds, "GET", path)
+    def lists(self, clients: int) -> Figures:
+        return wrk("once.lua", self.leader.url, clients, self._seconds, "GET", _LIST)
 
-    def reads_at_all(self, path: str, clients: int) -> Figures:
+    def _reads(self, url: str, clients: int, more: str = "") -> Figures:
+        return wrk("read.lua", url, clients, self._seconds, str(self._volumes), self._token, f"namespace=default{more}")
+
+    def reads(self, clients: int, *, at_follower: bool = False, stale: bool = False) -> Figures:
+        """Read all volumes of `fill` in a random order."""
+        return self._reads((self.follower if at_follower else self.leader).url, clients, "&stale" * stale)
+
+    def registers_beside_reads(self) -> Figures:
+        """The figures of one client's registers, while 32 clients read at the leader."""
+        with ThreadPoolExecutor(1) as pool:
+            reading, found = pool.submit(self.reads, 32), self.registers(1)
+        reading.result()
+        return found
+
+    def reads_at_all(self, clients: int) -> Figures:
         """So many clients read at each server at the same time, as behind a load balancer. The rate is their sum."""
         with ThreadPoolExecutor(len(self._agents)) as pool:
-            runs = list(
-                pool.map(lambda agent: wrk("once.lua", agent.url, clients, self._seconds, "GET", path), self._agents)
-            )
+            runs = list(pool.map(lambda agent: self._reads(agent.url, clients), self._agents))
         sums = {name: sum(run[name] for run in runs) for name in ("per_s", "requests")}
         return {**sums, "p99_ms": max(run["p99_ms"] for run in runs)}
 
@@ -216,20 +241,20 @@ async def _against_nomad(options: Options, version: str) -> list[Row]:
             case = f"memory of the largest server with {listed:,} volumes"
             memory = Row(case, both[0].mib(), " MiB", both[1].mib(), note=f"Nomad {version}")
             reads = [
-                await rate("reads at the leader, 32 clients", with_floor, lambda side: side.reads(_ONE, 32)),
+                await rate("reads at the leader, 1 client", both, lambda side: side.reads(1)),
+                await rate("reads at the leader, 32 clients", with_floor, lambda side: side.reads(32)),
                 await rate(
                     "reads, 32 clients on each of the three servers",
                     with_floor,
-                    lambda side: side.reads_at_all(_ONE, 32),
+                    lambda side: side.reads_at_all(32),
                 ),
-                await rate(
-                    "reads through a follower, 32 clients", both, lambda side: side.reads(_ONE, 32, at_follower=True)
-                ),
-                await rate(f"lists of {listed:,} volumes, 8 clients", both, lambda side: side.reads(_LIST, 8)),
+                await rate("reads through a follower, 32 clients", both, lambda side: side.reads(32, at_follower=True)),
+                await rate(f"lists of {listed:,} volumes, 8 clients", both, lambda side: side.lists(8)),
             ]
             return [
                 await rate("registers, 1 client", both, lambda side: side.registers(1)),
                 await rate("registers, 32 clients", with_floor, lambda side: side.registers(32)),
+                await rate("registers, 1 client, beside 32 that read", both, Servers.registers_beside_reads),
                 *reads,
                 memory,
             ]
@@ -239,7 +264,7 @@ async def _plain_reads(options: Options) -> Row:
     with ExitStack() as stack:
         async with client_session() as session:
             both = await _beside_nomad(session, stack, options, plain=True)
-            loads = [partial(servers.timed, partial(servers.reads, _ONE, 32)) for servers in both]
+            loads = [partial(servers.timed, partial(servers.reads, 32)) for servers in both]
             return _nomad_row("plain reads at the leader, 32 clients", *await _in_turn(loads, options.rounds))
 
 
@@ -342,11 +367,11 @@ async def _other_requests(options: Options) -> list[Row]:
     with ExitStack() as stack:
         async with client_session() as session:
             ours = await _volstore(session, stack, options.seconds, plain=False)
-            await ours.fill(1)
+            await ours.fill(options.scaled(LISTED))
             for case, load in (
                 ("registers through a follower", partial(ours.registers, 32, at_follower=True)),
                 ("registers whose head and body arrive separately", partial(ours.registers_apart, 32)),
-                ("stale reads", partial(ours.reads, f"{_ONE}?stale", 32, at_follower=True)),
+                ("stale reads", partial(ours.reads, 32, at_follower=True, stale=True)),
             ):
                 (found,) = await _in_turn([load], options.rounds)
                 note = f"p99 {short(found['p99_ms'])} ms"

@@ -1,11 +1,15 @@
 """Connections of an HTTP server in this process that have no sockets, so that the kernel's work isn't measured."""
 
 import asyncio
+import socket
 from collections.abc import Callable
 from typing import Any
 
 from volstore.registry.http.limits.capacity import Ticket
 from volstore.registry.http.server.server import HttpServer
+
+_EXTRA = {"peername": ("127.0.0.1", 1), "socket": socket.socket(type=socket.SOCK_DGRAM)}
+"""The server asks a connection's socket whether input waits. This socket never has any."""
 
 
 class Socketless(asyncio.Transport):
@@ -16,14 +20,14 @@ class Socketless(asyncio.Transport):
         ticket = server.admission.admit("127.0.0.1")
         assert isinstance(ticket, Ticket)
         self._received, self._closed = received, False
-        self._connection = server._listener._make(ticket)
+        self._connection = server._listener._make(ticket, 0)
         self._connection.connection_made(self)
 
     def send(self, data: bytes) -> None:
         self._connection.data_received(data)
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        return ("127.0.0.1", 1) if name == "peername" else default
+        return _EXTRA.get(name, default)
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
         self._received(bytes(data))
