@@ -16,7 +16,7 @@ def assert_is_a_stranger(caller, state):
 
 
 def test_a_caller_follows_the_commands_that_make_change_and_remove_its_token():
-    machine, caller = prepared(), HttpCaller("secret of new", "127.0.0.1", restricted=True)
+    machine, caller = prepared(), HttpCaller(hash_secret("secret of new"), "127.0.0.1", restricted=True)
     assert_is_a_stranger(caller, machine.state)
     put_token(machine, "new", "nodes")
     assert caller.rights(machine.state).acl.allows_area("node", "write")
@@ -31,7 +31,7 @@ def test_a_token_expires_during_a_request_without_any_command(monkeypatch):
     monkeypatch.setattr("time.time_ns", lambda: machine.state.stamp)
     put_token(machine, "brief", ttl=60 * SECOND)
     now = machine.state.log_time + 60 * SECOND - 1
-    caller = HttpCaller("secret of brief", "127.0.0.1", restricted=True, clock=lambda: now)
+    caller = HttpCaller(hash_secret("secret of brief"), "127.0.0.1", restricted=True, clock=lambda: now)
     assert (caller.name(machine.state), caller.is_management(machine.state)) == ("token brief", True)
     now += 1
     assert_is_a_stranger(caller, machine.state)
@@ -60,7 +60,7 @@ def test_a_caller_whose_token_has_expired_can_become_anonymous():
     machine = prepared()
     put_token(machine, "brief", ttl=60 * SECOND)
     now = machine.state.log_time + 60 * SECOND
-    caller = HttpCaller("secret of brief", "127.0.0.1", restricted=True, clock=lambda: now)
+    caller = HttpCaller(hash_secret("secret of brief"), "127.0.0.1", restricted=True, clock=lambda: now)
     caller.drop_if_unknown(machine.state)
     now -= 1
     assert (caller.anonymous, caller.is_management(machine.state)) == (True, False)

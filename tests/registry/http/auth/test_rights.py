@@ -151,7 +151,11 @@ def admitted(state, name, id="n1", namespace="prod"):
     query = Parameters(f"namespace={namespace}")
     for secret in CALLERS:
         with contextlib.suppress(Denied):
-            admit(Call(service, query, (id,), caller=HttpCaller(secret, restricted=True)), GUARDED[name], state)
+            admit(
+                Call(service, query, (id,), caller=HttpCaller(hash_secret(secret) if secret else b"", restricted=True)),
+                GUARDED[name],
+                state,
+            )
             found.add(secret)
     return found
 

@@ -17,7 +17,7 @@ from volstore.registry.http.limits.capacity import Admission
 from volstore.registry.http.limits.scheduler import Scheduler
 from volstore.registry.http.limits.table import UNREAD_BODY
 from volstore.registry.http.wire.connection import Connection, build_request
-from volstore.registry.http.wire.request import receive_body
+from volstore.registry.http.wire.request import Request, head_of, receive_body
 
 CHUNKED = b"PUT /v1/search HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
 SEARCH = b'{"Prefix": "v", "Context": "all"}'
@@ -27,6 +27,12 @@ ONE_READ = 256 * 1024
 def chunks(data, size, extension=b""):
     pieces = (data[start : start + size] for start in range(0, len(data), size))
     return b"".join(b"%x%s\r\n%s\r\n" % (len(piece), extension, piece) for piece in pieces)
+
+
+def received(request, limit):
+    head = head_of(request.headers, request.raw_headers, None)
+    ours = Request("PUT", "/", "/", request.version, head, request.content)
+    return receive_body(ours, limit, 60, None, request.protocol.invite_body)
 
 
 @pytest.fixture(autouse=True, params=PARSERS)
@@ -147,7 +153,7 @@ async def test_a_request_behind_a_declined_upgrade_is_answered(api, protocol):
 async def test_a_client_that_leaves_before_100_continue_is_no_error(caplog):
     async def handle(request):
         request.transport.close()
-        await receive_body(request, 100, 60, None)
+        await received(request, 100)
 
     async with bare_connection(handle) as (_, client, admission):
         client.send(request("PUT", "/", b"{}", b"Expect: 100-continue\r\n")[:-2])
@@ -175,7 +181,7 @@ async def test_a_large_body_waits_in_the_kernel_for_a_slow_handler_and_arrives_w
     async def handle(request):
         begun.append(request)
         await go_on.wait()
-        return web.Response(text=hashlib.sha256(await receive_body(request, 2**22, 60, None)).hexdigest())
+        return web.Response(text=hashlib.sha256(await received(request, 2**22)).hexdigest())
 
     sent = CHUNKED + chunks(data, chunk) + b"0\r\n\r\n" if chunk else request("PUT", "/", data)
     loop = asyncio.get_running_loop()

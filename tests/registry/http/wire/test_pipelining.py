@@ -159,7 +159,7 @@ async def test_little_is_read_behind_a_request_that_waits(api: Api, behind: byte
     """Also not between two requests that wait one after the other."""
     await api.report_node()
     index = await api.register("v")
-    before = api.server._runner.server.requests_count
+    before = sum(api.server.requests.counts.values())
     reader, writer = await connect(api)
     waits = [request("GET", f"/v1/volume/csi/v?index={index + n}&wait=30s") for n in range(waiting)]
     writer.write(b"".join(waits))
@@ -171,8 +171,9 @@ async def test_little_is_read_behind_a_request_that_waits(api: Api, behind: byte
         await api.register("v", Context={"number": str(number)})
         await answer((reader, writer), b"")
         await until(lambda: len(api.registry.watch) == 1)
-    begun = api.server._runner.server.requests_count - before - (waiting - 1)  # without the registers
-    assert (begun, len(connection._messages), connection.transport.is_reading()) == (waiting, 0, False)
+    answered = sum(api.server.requests.counts.values()) - before - (waiting - 1)  # without the registers
+    parsed = connection._request_count
+    assert (answered, parsed, connection.transport.is_reading()) == (waiting - 1, waiting, False)
     assert PIPELINED_BYTES < len(connection._intake.waiting) <= PIPELINED_BYTES + 256 * 1024  # one read
     writer.transport.abort()
 

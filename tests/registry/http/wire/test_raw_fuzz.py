@@ -17,7 +17,7 @@ import uvloop
 from tests.process.agents import until
 from tests.registry.http.conftest import SETTINGS, serve
 from tests.registry.http.wire.helpers import GET, PARSERS, request, use_parser
-from volstore.registry.http.wire.connection import Connection
+from volstore.registry.http.wire.roads import Roads
 
 SEEDS = range(1 + int(os.environ.get("FUZZ", "0")))
 CLIENTS = 150
@@ -28,8 +28,12 @@ IMPATIENT = replace(
 
 SEARCH = b'{"Prefix": "v", "Context": "all"}'
 CHUNKED = b"PUT %s HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
+REDIRECTED = GET.replace(b"/v1/regions", b"/")
+"""The short road hands the answer to this request over, because it has no body."""
 REQUESTS = (
     GET,
+    REDIRECTED,
+    GET.replace(b"/v1/regions", b"/v1/volume/csi/v?index=1&wait=5ms"),
     b"GET http://x:1/v1/agent/health HTTP/1.1\r\nHost: x\r\n\r\n",
     b"CONNECT x:1 HTTP/1.1\r\nHost: x\r\n\r\n",
     b"OPTIONS * HTTP/1.1\r\nHost: x\r\nOrigin: http://x:1\r\n\r\n",
@@ -95,7 +99,8 @@ def flooded(chance):
 
 def packets(data, chance):
     cuts = sorted(chance.randint(0, min(len(data), 400)) for _ in range(chance.choice((0, 1, 5))))
-    return [memoryview(data)[start:end] for start, end in zip([0, *cuts], [*cuts, len(data)], strict=True)]
+    known = chance.choices(REQUESTS[:3], k=chance.choice((0, 1, 2)))  # These make the connection known.
+    return known + [memoryview(data)[start:end] for start, end in zip([0, *cuts], [*cuts, len(data)], strict=True)]
 
 
 async def exchange(client, sent, ends_its_side):
@@ -144,7 +149,7 @@ async def fuzz(seed):
         _, peak, kept = await attack(api, floods, chance)
         assert peak < len(floods) * 640 * KIB
         assert kept < len(floods) * 32 * KIB
-        await until(lambda: not any(type(one) is Connection for one in gc.get_objects(0)), 10, "freed connections")
+        await until(lambda: not any(type(one) is Roads for one in gc.get_objects(0)), 10, "freed connections")
         assert (await api.get("/v1/agent/health"))[0] == 200
     assert not failures
 
