@@ -199,3 +199,23 @@ def test_a_leader_echoes_answers_of_its_own_term_twice_in_a_heartbeat(member, le
         echoes.answered("s2", term, round_)
         sent += member.wait(0.25)
     assert sent == [("s2", "seen", 3, round_, 9) for round_ in echoed]
+
+
+def test_a_question_waits_a_few_passes_for_the_clients_that_were_just_answered(member, reads):
+    def ask_in_passes(count):
+        reads.ask(60)
+        if count > 1:
+            member.loop.call_soon(ask_in_passes, count - 1)
+
+    for _ in range(5):
+        reads.ask(60)
+    assert member.wait() == [("s1", "read?", 1)]
+    reads.answered(1, 7)
+    ask_in_passes(5)
+    assert member.wait() == [("s1", "read?", 2)]
+    reads.answered(2, 7)
+    assert member.wait() == []  # All five have shared that question.
+    alone = reads.ask(60)
+    assert member.wait() == [("s1", "read?", 3)]
+    reads.answered(3, 8)
+    assert alone.result() == 8
