@@ -100,6 +100,7 @@ def test_from_two_sites_through_a_takeover_and_home_again():
         register(site.client(), "lost")
         kill(site, *FIRST)
         boot(site, *SECOND)
+        wait_until(lambda: not any(refusal(site, name) for name in SECOND))
         wait_until(lambda: "operator promote" in site.run("operator", "health", on="s4")[1])
         assert "These servers are retired: s1, s2, s3" in take_over(site, "s5")
         assert voters(site, "s4") == set(SECOND)
