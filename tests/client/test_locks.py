@@ -313,3 +313,20 @@ def test_a_fork_waits_for_a_thread_that_sets_up_tls(monkeypatch):
         os._exit(len(steps))
     thread.join()
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 1
+
+
+async def test_a_wait_names_the_upgrade_that_it_needs(api, client):
+    class Older(OverAiohttp):
+        async def send(self, server, request):
+            return await super().send(server, request._replace(target=request.target.replace("/turn", "/unknown")))
+
+    async with Client(Connection(api.url), transport=Older(None)) as own:
+        with pytest.raises(HttpError, match=r"needs volstore 0\.9"):
+            await own.claim_as("v", "web", wait=True).__aenter__()
+
+
+@pytest.mark.parametrize("on_lost", [asyncio.Event().wait, asyncio.Event()])
+async def test_a_loss_is_not_told_to_something_that_would_not_act(api, client, on_lost):
+    with pytest.raises(TypeError, match="plain function"):
+        await client.claim_as("v", "web", on_lost=on_lost).__aenter__()
+    assert holders(api) == []

@@ -10,10 +10,9 @@ import signal
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from volstore.client import Client, Connection, HttpError, NamedClaim
+from volstore.client import Client, ClientError, Connection, HttpError, NamedClaim
 from volstore.common.tasks import wait_for
 from volstore.linux.process.workload import Child, Children
-from volstore.protocol.refusals import NO_CLAIM
 from volstore.terminal.output import complain, show_warnings
 
 LOST, NOT_EXECUTABLE, NOT_FOUND = 75, 126, 127
@@ -48,6 +47,7 @@ class _Run:
         for number in (*_STOPPING, *_OTHERS):
             if number is not signal.SIGHUP or signal.getsignal(number) is not signal.SIG_IGN:  # `nohup` ignores it.
                 loop.add_signal_handler(number, self._hand_on, number, task)
+        code = None
         try:
             async with (
                 Client(connection, warn=show_warnings) as client,
@@ -58,11 +58,15 @@ class _Run:
             for note in getattr(error, "__notes__", ()):
                 complain(f"Warning: {note}")
             return 128 + self._stopped_by
-        except HttpError as error:
-            if error.reason != NO_CLAIM:
+        except ClientError as error:
+            if code is None:
                 raise
-            complain(f"Error: the claim {claim.holder}/{claim.number} on {volume_id} was lost while the command ran")
-            return LOST
+            which = f"the claim {claim.holder}/{claim.number} on {volume_id}"
+            if isinstance(error, HttpError) and error.status == 404:
+                complain(f"Error: {which} was lost while the command ran")
+                return LOST
+            complain(f"Error: the command has ended with {code}, but {which} may have stayed: {error}")
+            return code or 1
         return code
 
     async def _run(self, claim: NamedClaim) -> int:

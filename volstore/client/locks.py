@@ -6,13 +6,14 @@ from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from typing import Any
 lazy import asyncio
+lazy import inspect
 
 from volstore.client.claims import Claims, Hold, Target
 from volstore.client.errors import BadAnswer, ClientError, HttpError, is_passing
 from volstore.client.exchange import accepted
 from volstore.client.members import pause_after
 from volstore.client.rows import NamedClaim, Volume
-from volstore.protocol.refusals import NO_CLAIM, NOT_YET, TAKEN
+from volstore.protocol.refusals import NEEDS_UPGRADE, NO_CLAIM, NOT_YET, TAKEN
 
 IN_LINE = 30.0
 """One request for a turn waits for so many seconds. A waiter whose host has died leaves the line with it."""
@@ -33,6 +34,8 @@ def wanted_by(holder: str, mode: str, take_over: bool, access_mode: str, attachm
 async def holding(
     claims: Claims, target: Target, wanted: Mapping[str, Any], wait: float, on_lost: Callable[[], object] | None
 ) -> AsyncIterator[NamedClaim]:
+    if on_lost is not None and (inspect.iscoroutinefunction(on_lost) or not callable(on_lost)):
+        raise TypeError("on_lost is a plain function without arguments, such as the method set of an Event")
     hold = await acquire(claims, target, wanted, wait)
     async with claims.released(hold):
         claim = NamedClaim(wanted["Holder"], hold.made["Number"], Volume.read(hold.made))
@@ -89,8 +92,10 @@ async def _turn(claims: Claims, target: Target, wanted: Mapping[str, Any], ticke
         "wait": f"{seconds:.3f}s",
     }
     request = target.request("GET", "turn", parameters, None)._replace(seconds=seconds + _ANSWERING)
-    answer = accepted(await claims.members.ask(request), claims.members.connection)
-    if not isinstance(turn := answer.json, dict) or "Turn" not in turn:
+    answer = await claims.members.ask(request)
+    if answer.status == 404 and not answer.reason:
+        raise HttpError(503, "waiting for a claim needs volstore 0.9 or later on every server", NEEDS_UPGRADE)
+    if not isinstance(turn := accepted(answer, claims.members.connection).json, dict) or "Turn" not in turn:
         raise BadAnswer(f"{answer.server} gives no turns; is it volstore?")
     return turn
 
