@@ -24,6 +24,7 @@ async def test_two_filters_both_count(labelled, cli):
 async def test_another_option_takes_one_value(labelled, cli):
     refused = await cli("volume", "status", "--namespace=a", "-namespace", "b")
     assert (refused.code, "--namespace is given twice" in refused.stderr) == (2, True)
+    assert "--prune is given twice" in (await cli("volume", "apply", "--prune", "-prune=false", ".")).stderr
     assert (await cli("volume", "status", "--namespace=default", "--namespace=default")).code == 0
 
 

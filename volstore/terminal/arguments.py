@@ -209,6 +209,7 @@ def _double_dashes(args: list[str], options: Sequence[click.Option], *, to_the_e
     switches = {name for option in options if option.is_flag for name in option.opts}
     value_counts = {name: option.nargs for option in options if not option.is_flag for name in option.opts}
     rewritten: list[str] = []
+    said: dict[str, bool] = {}
     rest = iter(args)
     for arg in rest:
         if arg == "--" or not (to_the_end or arg.startswith("-")):
@@ -217,6 +218,8 @@ def _double_dashes(args: list[str], options: Sequence[click.Option], *, to_the_e
         attached = arg[:2] in short and not arg[2:].partition("=")[0].replace("-", "_").isidentifier()
         word = "-" + arg if is_word and not attached else arg
         name, equals, value = word.partition("=")
+        if name in switches and said.setdefault(name, value == "false") != (value == "false"):
+            raise click.UsageError(f"{name} is given twice, as true and as false: give one")
         # This switch keeps its value, because `=false` must be able to override a variable or a context.
         if word == "--tls-skip-verify":
             rewritten.append(f"{word}=true")

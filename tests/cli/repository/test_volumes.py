@@ -198,3 +198,28 @@ async def test_large_repositories_are_sieved_and_applied_in_parts(site, monkeypa
     assert (await site.applied(with_volumes(*volumes))).endswith("8 created\n")
     shown = await site.applied(with_volumes(volume("shop/v0", 0), *volumes[1:4]))
     assert shown == '- shop/v4\n~ shop/v0: meta.owner "a" → nothing\n1 changed, 1 deregistered, 6 unchanged\n'
+
+
+async def test_a_namespace_and_a_class_are_renamed_with_their_volumes(site):
+    def files(name, *lines):
+        team = {"ns.hcl": f'name = "{name}"', "c.hcl": f'class "{name}" {{ plugin_id = "nfs" }}', "p.hcl": rules(name)}
+        return team | {"nfs.hcl": BASE["nfs.hcl"], "v.hcl": volume(f"{name}/db", "1", f'class = "{name}"', *lines)}
+
+    await site.applied(files("shop", SECRET))
+    exported = await site.export()
+    await site.applied(files("store"))
+    assert (site.state.namespace("shop"), site.state.volume("store", "db").secrets) == (None, {"key": "hidden"})
+    await site.applied(exported)
+    assert (await site.export(), site.state.volume("shop", "db").secrets) == (exported, {"key": "hidden"})
+
+
+async def test_two_volumes_of_one_disk_go_and_come_back(site):
+    files = with_volumes(
+        volume("shop/a", "1", SECRET), volume("shop/b", "1", "shares_disk = true", 'secrets { b = "1" }')
+    )
+    await site.applied(files)
+    assert "its secrets are lost" in (await site.apply(with_volumes(files["v0.hcl"]), "--dry-run")).stderr
+    exported = await site.export()
+    await site.applied(BASE)
+    await site.applied(exported)
+    assert [site.state.volume("shop", id).secrets for id in "ab"] == [{"key": "hidden"}, {"b": "1"}]

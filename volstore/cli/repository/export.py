@@ -139,8 +139,10 @@ def _definitions(client: SyncClient, kind: str, namespace: str, ids: Collection[
             return [row for id in ids for row in client.get("/v1/definitions", namespace=namespace, id=id)]
         return list(listed(client, "/v1/definitions", kind=kind, namespace=namespace))
     except HttpError as error:
-        if kind != plans.VOLUME or error.status not in OF_OLDER_SERVERS:
+        if error.status not in OF_OLDER_SERVERS:
             raise
+    if kind != plans.VOLUME:
+        raise Failed("Error: until all servers have release 0.9, only volumes can be exported")
     # Nomad and servers of 0.8 show volumes, but no definitions.
     keys = {(namespace, id) for id in ids}
     if namespace == EVERY or not ids:

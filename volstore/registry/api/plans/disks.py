@@ -55,12 +55,13 @@ class Wanted:
 
 
 class Pairing:
-    """`leaving` has the registered volumes that no file wants on their disks, until an arriving file takes them."""
+    """`leaving` has the registered volumes that no file wants on their disks, until an arriving file takes them.
+    `left` has the keys of all of them."""
 
     def __init__(self, planning: Planning, files: dict[Key, Definition | None], wanted: list[Wanted]) -> None:
         self._planning, self._files = planning, files
         self.leaving: defaultdict[Disk, list[Volume]] = defaultdict(list)
-        self._left: set[Key] = set()
+        self.left: set[Key] = set()
         self._taken: set[str] = set()
         self._on_disk: defaultdict[Disk, list[Wanted]] = defaultdict(list)
         for it in wanted:
@@ -70,7 +71,7 @@ class Pairing:
 
     def leaves(self, volume: Volume) -> None:
         self.leaving[disk_of(volume)].append(volume)
-        self._left.add(key_of(volume))
+        self.left.add(key_of(volume))
 
     def find_source(self, it: Wanted) -> None:
         """Raises ApiError if a kept volume outside the scope has a hold on the disk."""
@@ -86,7 +87,8 @@ class Pairing:
             leaving.remove(it.former)
         for row in sorted(state.kept.on_disk(*it.disk), key=lambda row: distance(row.volume)):
             is_near, is_seen = row.namespace == namespace, planning.rights.acl.allows_one(SEES, row.namespace)
-            if row.id in self._taken or (it.source and not is_near):
+            is_anothers = key_of(row.volume) in (other.key for other in self._on_disk[it.disk] if other is not it)
+            if is_anothers or row.id in self._taken or (it.source and not is_near):
                 continue
             if lives.in_remade_namespace(state, row) and not sees_all(planning.rights):
                 if is_near and stored_secrets.has_any(row.volume):
@@ -102,7 +104,7 @@ class Pairing:
 
     def _staying(self, it: Wanted) -> list[Volume]:
         keys = self._planning.state.keys_on_disk(*it.disk) if it.disk[1] else ()
-        found = (self._planning.state.volume(*key) for key in keys if key != it.key and key not in self._left)
+        found = (self._planning.state.volume(*key) for key in keys if key != it.key and key not in self.left)
         return list(filter(None, found))
 
     def check_sharing(self, it: Wanted, context: object) -> None:

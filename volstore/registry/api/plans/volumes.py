@@ -87,7 +87,12 @@ class VolumePlanner:
             with it.entry.refusing():
                 pairing.find_source(it)
         moved = {key_of(it.former) for it in self._wanted if it.former}
-        self.removals = [entry for key, entry in surplus.items() if key not in moved]
+        for key in (key for key in surplus if key not in moved):
+            await planning.pause()
+            self.removals.append(surplus[key])
+            volume = self._state.volume(*key)
+            if volume and stored_secrets.has_any(volume) and not steps.is_kept(self._state, volume, pairing.left):
+                surplus[key].view.warnings.append("its secrets are lost, and no revert brings them back")
         for it in self._wanted:
             await planning.pause()
             with it.entry.refusing():
@@ -139,9 +144,6 @@ class VolumePlanner:
                 if volume.external_id:  # Another volume of the disk decides whether this one is kept.
                     planning.look(entry, DISK, *disk_of(volume))
                 self._pairing.leaves(volume)
-                is_kept = volume.external_id and not stored_secrets.are_lost_by_deregister(self._state, volume)
-                if stored_secrets.has_any(volume) and not is_kept:
-                    view.warnings.append("its secrets are lost, and no revert brings them back")
         return dict(sorted(found.items()))
 
     def _definition(self, it: Wanted) -> Definition:

@@ -63,10 +63,10 @@ def _apply(state: State, command: ApplyPlan) -> Refusal | Result:
     settings = [step for step in command.steps if isinstance(step, SetVolume)]
     sources = {step.key: volumes.source_of(state, step) for step in settings}
     moving = {step.former for step in settings}
-    for step in command.steps:
-        for key in departing(state, step):
-            if (volume := state.volume(*key)) is not None:
-                volumes.depart(state, volume, moves=key in moving)
+    leaving = dict.fromkeys(key for step in command.steps for key in departing(state, step))
+    for key in leaving:
+        if (volume := state.volume(*key)) is not None:
+            volumes.depart(state, volume, leaving, moves=key in moving)
     expansions = []
     for step in command.steps:
         if isinstance(step, SetVolume):

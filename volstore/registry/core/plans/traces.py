@@ -4,7 +4,6 @@ Claims, heartbeats and the sizes that drivers report are in no trace, or a busy 
 """
 
 from hashlib import blake2b
-from operator import attrgetter
 from typing import Any
 
 import msgspec
@@ -12,6 +11,7 @@ import msgspec
 from volstore.protocol import plans
 from volstore.registry.core.claims.access_modes import own_modes
 from volstore.registry.core.facts.values import disk_facts, facts_of
+from volstore.registry.core.restores.preview_digest import declared_fields
 from volstore.registry.core.state import State
 from volstore.registry.core.store.rows import Rows
 
@@ -21,24 +21,6 @@ Subject = tuple[str, str, str]
 name and "". All binding rules of an auth method are one subject, with the name of that method."""
 
 _encode = msgspec.msgpack.Encoder(enc_hook=dict, order="deterministic").encode
-_declared = attrgetter(
-    "create_index",
-    "name",
-    "external_id",
-    "plugin_id",
-    "clone_id",
-    "snapshot_id",
-    "topologies",
-    "mount_options",
-    "secrets",
-    "parameters",
-    "context",
-    "requested_capabilities",
-    "requested_capacity_min",
-    "requested_capacity_max",
-    "requested_topologies",
-    "meta",
-)
 
 
 def trace(state: State, subject: Subject) -> bytes:
@@ -51,7 +33,8 @@ def _said_about(state: State, kind: str, name: str, further: str) -> object:
         if volume is None:
             return None
         capacity = 0 if state.attachments.used else volume.capacity
-        return _declared(volume), capacity, own_modes(state, volume), facts_of(state, volume)
+        source = volume.clone_id, volume.snapshot_id
+        return declared_fields(volume), source, capacity, own_modes(state, volume), facts_of(state, volume)
     if kind == DISK:
         kept = [(row.id, row.modify_index) for row in state.kept.on_disk(name, further)]
         return list(state.keys_on_disk(name, further)), kept, disk_facts(state.lifecycle.disks.get((name, further)))

@@ -1,5 +1,6 @@
 """The step of a plan that gives a volume a whole definition, whether the volume is new, registered, kept or moved."""
 
+from collections.abc import Collection
 from typing import Any
 
 from msgspec.structs import replace
@@ -11,7 +12,8 @@ from volstore.registry.core.facts import values as facts
 from volstore.registry.core.facts.commands import values_refusal
 from volstore.registry.core.failover.rules import set_failover
 from volstore.registry.core.history.changes import BROUGHT_BACK, REQUEST
-from volstore.registry.core.kept.keeping import keep_deregistered
+from volstore.registry.core.kept import keeping
+from volstore.registry.core.kept.rows import DEREGISTERED
 from volstore.registry.core.lifecycle import guards
 from volstore.registry.core.lifecycle.actions import expanding, registering
 from volstore.registry.core.lifecycle.commands import RegisterAndExpand
@@ -168,12 +170,19 @@ def may_set(state: State, rights: Rights, step: SetVolume) -> bool:
     return disk_rights.may_set_facts(state, rights.acl, given, _changed_facts(state, step))
 
 
-def depart(state: State, volume: Volume, *, moves: bool) -> None:
+def is_kept(state: State, volume: Volume, leaving: Collection[Key]) -> bool:
+    """Whether a volume is kept if it is deregistered with the others that are `leaving`. As after a single deregister,
+    it isn't if its namespace still has the disk under another ID."""
+    names = state.on_disk_in(volume.plugin_id, volume.external_id, volume.namespace)
+    return bool(volume.external_id) and all((name.namespace, name.id) in leaving for name in names)
+
+
+def depart(state: State, volume: Volume, leaving: Collection[Key], *, moves: bool) -> None:
     """Remove a volume. One that moves isn't kept, so its former namespace has no hold on the disk."""
     if moves:
         lives.pin(state, volume)
-    else:
-        keep_deregistered(state, volume)
+    elif is_kept(state, volume, leaving):
+        keeping.store(state, keeping.as_kept(state, volume, DEREGISTERED))
     giving.drop(state, volume)  # Another volume may get this ID before the schedules follow the command's events.
     remove_volume(state, volume)
 

@@ -16,7 +16,7 @@ from volstore.registry.core.claims.access_modes import own_modes
 from volstore.registry.core.state import State
 
 _encoder = msgspec.msgpack.Encoder(enc_hook=dict, order="deterministic")
-_definition = attrgetter(
+declared_fields = attrgetter(
     "name",
     "external_id",
     "plugin_id",
@@ -34,7 +34,7 @@ _definition = attrgetter(
     "create_index",
 )
 _DECLARED_PART: dict[str, Callable[[State, Any], object]] = {
-    "volumes": lambda state, row: (_definition(row), own_modes(state, row)),
+    "volumes": lambda state, row: (declared_fields(row), own_modes(state, row)),
     "plugins": lambda state, row: row.is_registered or None,
     "fence_devices": lambda state, row: row.revision,
 }
