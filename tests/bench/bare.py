@@ -1,4 +1,4 @@
-"""The floor of the part `nomad`: servers of aiohttp and uvloop with TLS, whose handler only returns a fixed answer.
+"""The yardstick of the part `nomad`: servers of aiohttp and uvloop with TLS, whose handler only returns a fixed answer.
 
 No change to volstore's own code can make a request cheaper than it is here.
 """

@@ -45,10 +45,10 @@ from volstore.registry.server.sample import sample_nodes
 from volstore.registry.server.server import RunningServer
 
 BUDGETS = {
-    "read": 333_000,
-    "read, client token": 345_000,
-    "register": 1_097_000,
-    "register, client token": 1_185_000,
+    "read": 194_000,
+    "read, client token": 204_000,
+    "register": 1_075_000,
+    "register, client token": 1_200_000,
 }
 """The most instructions for one request, with 32 clients on x86-64. Each budget is 6 to 9% above the count with
 Python 3.15.1. Lower a budget when a change saves work."""

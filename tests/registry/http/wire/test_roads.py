@@ -15,6 +15,8 @@ from tests.registry.http.conftest import SETTINGS
 from tests.registry.http.guarded import MANAGEMENT, NODE_SECRET, client, make_token, served, waiting, with_token
 from tests.registry.http.routes import API
 from tests.registry.http.wire.helpers import PARSERS, all_of, answer, connect, request, use_parser
+from volstore.client import Client, Connection, SyncClient
+from volstore.client import Volume as ClientVolume
 from volstore.protocol.probes import CLUSTER_HEADER, MEMBERS_HEADER, Lineage
 from volstore.registry.core.volumes.rows import Volume
 from volstore.registry.http.auth.audit import AuditLog
@@ -144,6 +146,19 @@ async def test_a_repeated_read_needs_neither_the_parser_nor_the_task_of_aiohttp(
     ours = api.server._runner.server.connections[-1]
     await answer(connected, get(target))
     assert (at_aiohttp(api), ours._request_count) == (before, 1)
+
+
+async def test_the_python_clients_take_the_short_road(api):
+    def read_twice():
+        with SyncClient(settings) as blocking:
+            return [blocking.read(ClientVolume, "of-default", stale=stale).id for stale in (False, True)]
+
+    before, settings = at_aiohttp(api), Connection(api.url, token=MANAGEMENT)
+    async with Client(settings) as waiting_client:
+        for stale in (False, True):
+            await waiting_client.read(ClientVolume, "of-default", stale=stale)
+        assert len(await waiting_client.find(ClientVolume, per_page="1")) == 1
+    assert (await asyncio.to_thread(read_twice), at_aiohttp(api)) == (["of-default"] * 2, before)
 
 
 async def test_an_answer_without_a_body_is_handed_over(api, connection):

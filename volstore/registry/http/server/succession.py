@@ -23,16 +23,21 @@ class Succession:
     def __init__(self) -> None:
         self.standing: Callable[[], Standing] | None = None
 
-    def check(self, endpoint: Endpoint, seen: str) -> None:
-        """Raise NoLeader unless the request may go on. `seen` is the request's header about the cluster.
+    def header(self) -> str:
+        """What an answer says of the cluster, or "" without a log."""
+        return "" if self.standing is None else self.standing().header
+
+    def check(self, endpoint: Endpoint, seen: str) -> str:
+        """Return `header` if the request may go on, or raise NoLeader. `seen` is the request's header about the
+        cluster.
 
         A stopped server still says what is wrong with it. What a client has seen refuses only that client's request.
         """
         if self.standing is None:
-            return
-        own, _, why = self.standing()
+            return ""
+        own, header, why = self.standing()
         if why and isinstance(endpoint, Local | Admin):
-            return
+            return header
         if not why and seen and (other := Lineage.of(seen)) is not None and other.succeeds(own):
             why = (
                 "this client has used a cluster that has taken over from this one. If that cluster is lost for good, "
@@ -40,3 +45,4 @@ class Succession:
             )
         if why:
             raise NoLeader(may_happen=None if isinstance(endpoint, Read) else False, fault=why)
+        return header
