@@ -186,11 +186,19 @@ async def snapshots(do):
     await work(do)
 
 
+async def destroy(do, id, **fields):
+    """Have the driver delete a volume's disk. From level 16 on, the disk first goes to the bin."""
+    if do.state.volume("default", id) is not None or do.state.level < 16:
+        await do("delete-volume", **named(id), **fields)
+    if do.state.level >= 16:
+        await do("empty-bin", **named(id), **fields)
+
+
 async def deletes(do):
-    await do("delete-volume", **named("clone"))
+    await destroy(do, "clone")
     await answer(do, "FAILED_PRECONDITION")
     await work(do)
-    await do("delete-volume", **named("clone"), secrets={"key": "other"})
+    await destroy(do, "clone", secrets={"key": "other"})
     await work(do)
     await do("delete-volume", **named("clone"))  # repeated after its end
     await create(do, "clone")
@@ -222,7 +230,7 @@ async def restores(do):
     backup = do.backup()
     await work(do)
     await create(do, "made-later", "fast")
-    await do("delete-volume", **named("deleted-later"))
+    await destroy(do, "deleted-later")
     await take(do, "plain", "taken-later")
     await work(do)
     await mount(do, "made-later", A)
