@@ -169,6 +169,23 @@ async def test_a_class_does_not_lose_its_bin_in_silence(site):
     assert 'write: keep_deleted = "72h"' in await site.refused(shorter)
 
 
+@pytest.mark.parametrize("kind", ["class", "volume"])
+@pytest.mark.parametrize("left", ["", 'mount_options { fs_type = "xfs" }'])
+async def test_a_deleted_line_does_not_take_a_secret_mount_flag_along(site, kind, left):
+    def files(line):
+        if kind == "volume":
+            return with_volumes(volume("shop/db", "1", line))
+        return with_volumes() | {"fast.hcl": f'class "fast" {{\nplugin_id = "nfs"\n{line}\n}}'}
+
+    await site.applied(files('mount_options { fs_type = "xfs", mount_flags = ["ro", "password=p"] }'))
+    told = (await site.refused(files(left))).partition("; write: ")[2].rpartition(" [git")[0]
+    keep, _, drop = told.partition(". To drop that on purpose, write ")
+    assert "password" not in told
+    assert (await site.apply(files(keep), "--dry-run")).code == 0
+    for line in (drop, 'mount_options { fs_type = "xfs", mount_flags = [] }'):
+        assert (await site.apply(files(line), "--dry-run")).code == 2
+
+
 @pytest.mark.parametrize(
     ("name", "text", "told"),
     [

@@ -5,6 +5,7 @@ from functools import partial
 from typing import Any
 
 from volstore.common.units import parse_duration
+from volstore.formats.hcl.volume_file import as_lines
 from volstore.protocol import plans
 from volstore.protocol.plans import Definition
 from volstore.registry.api import classes
@@ -197,7 +198,11 @@ class ObjectPlanner:
 
 
 def _keep_safeguards(file: Definition, stored: Definition) -> None:
-    """A shorter time in the bin destroys deleted disks early."""
+    """A shorter time in the bin destroys deleted disks early, and no revert brings a secret mount flag back."""
+    if secrets.lacks_flags(file, stored):
+        raise lost(
+            as_lines(secrets.hidden(stored), ["MountOptions"]), ". To drop that on purpose, write mount_options {}"
+        )
     lines = ["protected = true"] * bool(stored.get("Protected") and "Protected" not in file)
     if "KeepDeleted" not in file and parse_duration(stored.get("KeepDeleted", "0s")) * 10**9 > classes.KEEP_DELETED:
         lines.append(f'keep_deleted = "{stored["KeepDeleted"]}"')

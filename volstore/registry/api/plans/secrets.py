@@ -39,6 +39,12 @@ def given_in(definition: Definition) -> dict[str, Any]:
     return found
 
 
+def lacks_flags(definition: Definition, stored: Definition) -> bool:
+    """Whether secret mount flags are stored of which the definition says nothing. Empty `MountOptions` remove them."""
+    is_silent = definition.get("MountOptions") != {} and _inside(definition, "MountOptions", FLAGS) is None
+    return is_silent and FLAGS in given_in(stored)
+
+
 def hidden(definition: Definition) -> Definition:
     """The definition as everybody may see it. A placeholder stands for each secret mount flag."""
     if not (given := given_in(definition)):

@@ -346,9 +346,11 @@ def _keep_safeguards(file: Definition, stored: Definition, *, is_made_here: bool
     """Refuse a file that is the whole truth, and leaves out what mustn't be reset in silence. Raises ApiError."""
     public = secrets.hidden(stored)
     guarded = [*_SAFEGUARDS, *(_OF_ITS_MAKING if is_made_here else ())]
-    guarded += ["Protected"] * bool(stored.get("Protected")) + ["MountOptions"] * (REDACTED in secrets.flags_of(public))
+    guarded += ["Protected"] * bool(stored.get("Protected"))
     lacking = [name for name in guarded if name in stored and name not in file]
-    if secrets.flags_of(file) == [REDACTED] and secrets.flags_of(public) not in ([], [REDACTED]):
+    if secrets.lacks_flags(file, stored):
+        lacking.append("MountOptions")
+    elif secrets.flags_of(file) == [REDACTED] and secrets.flags_of(public) not in ([], [REDACTED]):
         lacking.append("MountOptions")  # A rebuilt registry would lack the harmless flags.
     fixed = (*_OF_ITS_MAKING, *(_OF_ITS_DISK if is_made_here else ("ExternalID",)))
     resets = {"Protected": "protected = false", "MountOptions": "mount_options {}"}
