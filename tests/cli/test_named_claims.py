@@ -72,9 +72,9 @@ def claims_of(registry):
 async def start(registry):
     started = []
 
-    async def running(*command):
-        claim = "-m", "volstore", "volume", "claim", "--holder=web", "--wait=forever", "db1", "--"
-        started.append(await asyncio.create_subprocess_exec(sys.executable, *claim, *command, stdout=-1))
+    async def running(*command, program=(sys.executable, "-m", "volstore"), **streams):
+        claim = "volume", "claim", "--holder=web", "--wait=forever", "db1", "--"
+        started.append(await asyncio.create_subprocess_exec(*program, *claim, *command, stdout=-1, **streams))
         return started[-1]
 
     yield running
@@ -115,3 +115,26 @@ async def test_a_command_that_loses_its_claim_is_stopped_even_if_it_ignores_the_
     escaped = await process.stdout.readline()
     registry.apply(ReleaseByName("default", "db1", "web", claims_of(registry)[0].number, force=True))
     assert (await process.wait(), lives(escaped)) == (75, False)
+
+
+async def test_a_warning_that_nobody_reads_does_not_end_the_claim(registry, start):
+    code = "import volstore.client.rows as rows, runpy; rows.SILENCE_SECONDS = 0; "
+    code += "runpy.run_module('volstore', run_name='__main__')"
+    reading, writing = os.pipe()
+    os.close(reading)
+    process = await start(
+        "sh", "-c", "sleep 2; echo done; exit 7", program=(sys.executable, "-c", code), stderr=writing
+    )
+    os.close(writing)
+    assert ((await process.communicate())[0], process.returncode, claims_of(registry)) == (b"done\n", 7, [])
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="becoming another user needs root")
+async def test_the_claim_outlasts_a_process_that_can_not_be_signalled(registry, start):
+    program = "setpriv", "--bounding-set=-kill", "--inh-caps=-kill", sys.executable, "-m", "volstore"
+    script = "exec 3<&0; setpriv --reuid=65534 sh -c 'cat <&3 &'; exit 7"
+    process = await start("sh", "-c", script, program=program, stdin=-1, stderr=-1)
+    assert b"can't signal process" in await process.stderr.readline()
+    assert len(claims_of(registry)) == 1
+    process.stdin.close()
+    assert (await process.wait(), claims_of(registry)) == (7, [])

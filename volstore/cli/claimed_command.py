@@ -7,7 +7,9 @@ writes at once.
 import asyncio
 import os
 import signal
-from collections.abc import Mapping, Sequence
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from volstore.client import Client, ClientError, Connection, HttpError, NamedClaim
@@ -31,12 +33,21 @@ def run(connection: Connection, volume_id: str, claiming: Mapping[str, Any], com
     return asyncio.run(_Run(command).main(connection, volume_id, claiming))
 
 
+def _tell(text: str, how: Callable[[str], None] = complain) -> None:
+    """A closed pipe or terminal must not end the claim's block, because the command's processes would write on."""
+    try:
+        how(text)
+    except OSError:
+        sys.stderr = None  # Python would otherwise fail to flush the text at its end, and exit with 120.
+
+
 class _Run:
     def __init__(self, command: Sequence[str]) -> None:
         self._command, self._children = command, Children()
         self._child: Child | None = None
         self._is_stopping = False
         self._kill_at = float("inf")
+        self._out_of_reach: set[int] = set()
         self._stopped_by = 0
         """The signal that came before the command had begun."""
 
@@ -50,22 +61,22 @@ class _Run:
         code = None
         try:
             async with (
-                Client(connection, warn=show_warnings) as client,
+                Client(connection, warn=partial(_tell, how=show_warnings)) as client,
                 client.claim_as(volume_id, **claiming, on_lost=self._stop) as claim,
             ):
                 code = await self._run(claim)
         except asyncio.CancelledError as error:
             for note in getattr(error, "__notes__", ()):
-                complain(f"Warning: {note}")
+                _tell(f"Warning: {note}")
             return 128 + self._stopped_by
         except ClientError as error:
             if code is None:
                 raise
             which = f"the claim {claim.holder}/{claim.number} on {volume_id}"
             if isinstance(error, HttpError) and error.status == 404:
-                complain(f"Error: {which} was lost while the command ran")
+                _tell(f"Error: {which} was lost while the command ran")
                 return LOST
-            complain(f"Error: the command has ended with {code}, but {which} may have stayed: {error}")
+            _tell(f"Error: the command has ended with {code}, but {which} may have stayed: {error}")
             return code or 1
         return code
 
@@ -75,13 +86,13 @@ class _Run:
         try:
             child = self._child = self._children.start(self._command, os.environ | variables)
         except OSError as error:
-            complain(f"Error: can't run {self._command[0]}: {error.strerror}")
+            _tell(f"Error: can't run {self._command[0]}: {error.strerror}")
             return NOT_FOUND if isinstance(error, FileNotFoundError) else NOT_EXECUTABLE
         had_contact = True
         while child.status is None:
             await wait_for(child.ended, 1.0)
             if had_contact != (had_contact := claim.in_contact) and not claim.lost:
-                complain(
+                _tell(
                     "The servers confirm the claim again."
                     if had_contact
                     else "Warning: no server confirms the claim, so its loss would go unnoticed. The command goes on."
@@ -95,11 +106,20 @@ class _Run:
         while orphans := self._children.orphans():
             for pid in orphans:
                 if loop.time() >= self._kill_at:
-                    os.kill(pid, signal.SIGKILL)
+                    self._signal(pid, os.kill, pid, signal.SIGKILL)
                 elif pid not in told and not self._was_told(pid):
-                    os.kill(pid, signal.SIGTERM)
+                    self._signal(pid, os.kill, pid, signal.SIGTERM)
             told.update(orphans)
             await asyncio.sleep(_LOOK_SECONDS)
+
+    def _signal(self, pid: int, send: Callable[..., None], *arguments: int) -> None:
+        """A process of another user, such as one that `sudo` has started, can only be waited for."""
+        try:
+            send(*arguments)
+        except PermissionError:
+            if pid not in self._out_of_reach:
+                self._out_of_reach.add(pid)
+                _tell(f"Warning: can't signal process {pid}, which is another user's. Waiting for its end.")
 
     def _was_told(self, pid: int) -> bool:
         """A second signal could interrupt the clean-up that the first has begun."""
@@ -113,9 +133,9 @@ class _Run:
                 task.cancel()
         elif number in _STOPPING:
             self._is_stopping |= number is signal.SIGTERM and self._child.status is None
-            self._child.send_to_group(number)
+            self._signal(self._child.pid, self._child.send_to_group, number)
         else:
-            self._child.send(number)
+            self._signal(self._child.pid, self._child.send, number)
 
     def _stop(self) -> None:
         """Stop the command, because another program may be writing already."""
@@ -123,5 +143,5 @@ class _Run:
         self._kill_at = min(self._kill_at, loop.time() + GRACE_SECONDS)
         if self._child is not None and self._child.status is None:
             self._is_stopping = True
-            self._child.send_to_group(signal.SIGTERM)
-            loop.call_later(GRACE_SECONDS, self._child.kill)
+            self._signal(self._child.pid, self._child.send_to_group, signal.SIGTERM)
+            loop.call_later(GRACE_SECONDS, self._signal, self._child.pid, self._child.kill)
