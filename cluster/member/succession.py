@@ -300,6 +300,8 @@ class Succession:
         except OSError as error:
             self._write_after = host.loop.time() + CALL_EVERY
             host.limited.warning(host.loop.time(), "succession", "succession_not_written", reason=str(error))
+            with suppress(OSError):  # The next try fails too then, and is logged.
+                await host.journal.give_up_reserve(error)
         finally:
             self._is_writing = False
 
