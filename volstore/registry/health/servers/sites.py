@@ -46,11 +46,13 @@ def _at_stake(peers: Sequence[PeerView], site: str) -> str:
 def _of_former(asked: ServerStatus, servers: Sequence[ServerStatus]) -> Iterator[Problem]:
     """A former server may reach only some of the members, so the member that knows most speaks."""
     same = [server for server in servers if server.cluster_id == asked.cluster_id]
-    for known in asked.former:
-        views = (
-            one for server in same for one in server.former if (one.name, one.address) == (known.name, known.address)
-        )
+    members = {(peer.server.name, peer.server.raft_address) for peer in asked.peers}
+    # A host that several takeovers have left behind is a former server once for each of its disks.
+    for host in dict.fromkeys((one.name, one.address) for one in asked.former):
+        views = (one for server in same for one in server.former if (one.name, one.address) == host)
         former = max(views, key=lambda one: (one.retired, one.answers, bool(one.obstacle)))
+        if former.retired and host in members:
+            continue  # The host has come back with a new disk since that answer.
         if text := _about(former, is_rehearsal=asked.may_be_rehearsal):
             yield Problem(FORMER_SERVER, printable(text), subject=former.name)
 
