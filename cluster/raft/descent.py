@@ -5,6 +5,8 @@ that are left behind may return, and may then be a majority again. So the succes
 one cluster are *rivals*: neither can tell which has the writes that matter, so both stop when they meet.
 """
 
+from collections.abc import Mapping
+
 from msgspec import Struct
 
 MOST_SETTLED = 32
@@ -25,16 +27,30 @@ class Descent(Struct, frozen=True, array_like=True):
     """What a successor's configuration says about the clusters before it.
 
     `replaced` has the IDs of those clusters, beginning with the first. `inherited` is the term and the index of the
-    last entry that came from the predecessor's log, and `shared` the last index that was known to be committed there.
-    `retires` is false while the cluster may be a rehearsal beside the original.
+    last entry that came from the predecessor's log. `shared` has, for each cluster in `replaced`, the index up to which
+    that cluster's log is known to be the same as this cluster's. `retires` is false while the cluster may be a
+    rehearsal beside the original.
     """
 
     cluster_id: str
     replaced: tuple[str, ...]
     inherited: tuple[int, int]
-    shared: int
+    shared: tuple[int, ...]
     former: tuple[Fellow, ...]
     retires: bool
+
+    def forks(self, last: int) -> dict[str, int]:
+        """Say by cluster ID how far each log of this descent agrees with this cluster's log up to the index `last`."""
+        before = {one: min(index, last) for one, index in zip(self.replaced, self.shared, strict=True)}
+        return {**before, self.cluster_id: last}
+
+    def shared_with(self, forks: Mapping[str, int]) -> int:
+        """Return the index up to which this cluster's log is known to be the same as the log that has these `forks`.
+
+        Two logs agree as far as both agree with any third log.
+        """
+        own = self.forks(max(forks.values()))
+        return max((min(index, forks[one]) for one, index in own.items() if one in forks), default=0)
 
 
 class Successor(Struct, frozen=True, array_like=True):

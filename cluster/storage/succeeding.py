@@ -29,19 +29,24 @@ def append_successor(
     """Append the successor's first entries, without a sync, and return its descent.
 
     `before` is the log's latest configuration. The successor also replaces the cluster `stopped_by`, which has retired
-    this member or is its rival. `first` is a batch that tells the state machine of the loss.
+    this member or is its rival. `shared` is the last index that is known to be committed. `first` is a batch that tells
+    the state machine of the loss.
     """
     replaced = [*who.replaced, *(before.descent.replaced if before.descent else ()), who.cluster_id]
     known = (*(before.descent.former if before.descent else ()), *fellows(before.members))
+    # A survivor may belong to a successor already, while its log is still that of the cluster before.
+    forks = {who.cluster_id: shared} | (before.descent.forks(shared) if before.descent else {replaced[0]: shared})
     if stopped_by is not None:
+        forks = stopped_by.descent.forks(stopped_by.descent.shared_with(forks)) | forks
         replaced += (*stopped_by.descent.replaced, stopped_by.descent.cluster_id)
         known = (*stopped_by.descent.former, *known, *fellows(stopped_by.members))
     members = tuple(Member(one.name, one.address, one.incarnation) for one in voters)
+    replaced = list(dict.fromkeys(replaced))
     descent = Descent(
         cluster_id,
-        tuple(dict.fromkeys(replaced)),
+        tuple(replaced),
         (journal.last_term, journal.last_index),
-        shared,
+        tuple(forks.get(one, 0) for one in replaced),
         left_behind(known, fellows(members)),
         retires,
     )
