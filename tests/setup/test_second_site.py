@@ -1,8 +1,10 @@
 """Real servers from `volstore setup` in two sites: learners, a switch, a takeover, and the first site's return."""
 
+import os
 import shutil
+import signal
 import ssl
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 
 import pytest
@@ -69,6 +71,12 @@ def refusal(site, name):
 
 def voters(site, name):
     return {one["Name"] for one in site.client(name).get("/v1/operator/raft/configuration")["Servers"] if one["Voter"]}
+
+
+def survivors(site, name):
+    with suppress(ClientError):
+        return once(site, name).get("/v1/operator/raft/promotion")["Voters"]
+    return []
 
 
 def kill(site, *names):
@@ -163,6 +171,42 @@ def test_a_site_that_returns_while_its_successor_is_down_serves_no_client_that_k
         assert volumes(client) == {"old"}
 
 
+def test_an_overridden_successor_lists_its_writes_and_comes_back_as_a_learner():
+    with two_sites(("s1",), ("s4",)) as site:
+        kill(site, "s1")
+        take_over(site, "s4")
+        register(site.client("s4"), "new")
+        os.kill(site.pid("s4"), signal.SIGSTOP)
+        boot(site, "s1")
+        for number in range(20):  # The first site's log grows beyond the successor's.
+            register(site.client("s1"), f"old-{number}")
+        os.kill(site.pid("s4"), signal.SIGCONT)
+        wait_until(lambda: "is retired" in refusal(site, "s1"))
+
+        assert "These servers are retired: s4." in take_over(site, "s1", "--override")
+        wait_until(lambda: "is retired" in refusal(site, "s4"))
+        assert "default/new" in site.done("operator", "diff", "takeover", on="s4")
+        assert "is a learner" in site.done(*site.server("s4", "--learner"), on="s4")
+        assert "former server" not in " ".join(site.problems("s1"))
+
+
+def test_a_site_that_has_missed_two_takeovers_lists_all_its_writes_since_the_first():
+    with two_sites(("s1",)) as site:
+        kill(site, *SECOND)
+        register(site.client(), "lost")
+        kill(site, "s1")
+        boot(site, *SECOND)
+        wait_until(lambda: len(survivors(site, "s4")) == 2, 30)
+        take_over(site, "s4")
+        for number in range(10):
+            register(site.client("s4"), f"late-{number}")
+        kill(site, "s5")
+        take_over(site, "s4")
+        boot(site, "s1")
+        wait_until(lambda: "is retired" in refusal(site, "s1"))
+        assert "default/lost" in site.done("operator", "diff", "takeover")
+
+
 def test_a_recovered_cluster_retires_the_original_only_once_it_is_resumed():
     with two_sites(("s1",), ("s4",)) as site:
         kill(site, "s4")
@@ -181,6 +225,19 @@ def test_a_recovered_cluster_retires_the_original_only_once_it_is_resumed():
         wait_until(lambda: "s1 hasn't been reached" in " ".join(site.problems("s4")))
         boot(site, "s1")
         wait_until(lambda: "is retired" in refusal(site, "s1"))
+
+
+def test_a_retired_server_whose_token_has_ended_is_told_to_list_its_writes_before_they_are_deleted():
+    with two_sites(("s1",), ("s4",)) as site:
+        kill(site, "s1")
+        take_over(site, "s4")
+        site.done("node", "replace", "--yes", "s1", on="s4")
+        boot(site, "s1")
+        wait_until(lambda: "is retired" in refusal(site, "s1"))
+        code, said = site.run(*site.server("s1", "--learner"))
+        assert code == 1
+        assert said.index("operator diff takeover") < said.index("setup remove")
+        assert "--join - --learner --datacenter dc1" in said
 
 
 def test_the_owner_can_say_that_a_former_server_is_gone():

@@ -7,30 +7,38 @@ from pathlib import Path
 from volstore.agent.config import AgentConfig
 from volstore.client import Connection, SyncClient
 from volstore.common import other_servers
+from volstore.common.addresses import host_and_port, join_address
 from volstore.registry.server import offline
 from volstore.setup.joining import urls
 from volstore.terminal.output import Failed, echo, failing
 
 
+def retirers(config: AgentConfig) -> dict[str, str]:
+    """Return the Raft addresses, by name, of the cluster that has retired this server, if any. Raises Failed."""
+    try:
+        return offline.retired_by(config.data_dir)
+    except offline.OfflineError as error:
+        raise Failed(f"Error: {error}") from None
+
+
 def successor_of(config: AgentConfig, secret: str, ca: Path) -> list[str]:
     """Return the HTTP addresses of the cluster that has retired this server, or none if it isn't retired. Raises Failed
     if that cluster has no leader, because the data must stay where it is until the server can really join."""
-    try:
-        names = offline.retired_by(config.data_dir)
-    except offline.OfflineError as error:
-        raise Failed(f"Error: {error}") from None
-    if not names:
+    if not (members := retirers(config)):
         return []
-    addresses = [address for name, address in other_servers.read(config.data_dir).items() if name in names]
-    if not addresses:
-        raise Failed(
-            f"Error: this server knows no address of {' or '.join(names)}: run `volstore setup remove --force` here, "
-            "and then join with a new token"
-        )
+    # After an override, the successor's servers weren't this server's fellows, so it hasn't noted their addresses.
+    noted = other_servers.read(config.data_dir)
+    addresses = [noted.get(name) or _http_address(raft_address) for name, raft_address in members.items()]
     with failing("asking the cluster that has taken over"):
         client = SyncClient(Connection(",".join(urls(addresses)), secret, cacert=str(ca)), patience=0)
         client.get("/v1/acl/token/self")
     return addresses
+
+
+def _http_address(raft_address: str) -> str:
+    """Setup gives Raft the port after that of HTTP."""
+    host, port = host_and_port(raft_address)
+    return join_address(host, port - 1)
 
 
 def set_aside(data: Path) -> None:

@@ -107,7 +107,8 @@ def _take_over(here: SyncClient, plan: dict[str, Any], *, override: bool, yes: b
     table(
         ["Server", "Site", "Last log entry"], [[one["Name"], one["Site"], one["LastIndex"]] for one in plan["Voters"]]
     )
-    echo(f"\nThese servers are retired: {_names([*plan['Leaving'], *(other['servers'] if other else ())])}.")
+    retired = {*plan["Leaving"], *(other["servers"] if other else ())} - {*voters}
+    echo(f"\nThese servers are retired: {_names(sorted(retired))}.")
     echo(_tolerance(voters))
     if last := plan["LastChange"]:
         when = f"{datetime.fromtimestamp(last // 10**9):%Y-%m-%d %H:%M:%S}, {ago(last, time.time())}"
