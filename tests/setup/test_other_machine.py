@@ -32,6 +32,7 @@ def test_a_moved_server_starts_only_after_the_printed_step_or_a_recovery(is_reco
         assert (ended.returncode, "comes from another machine" in ended.stderr) == (1, True), ended.stderr
         code, said = site.run(*site.server("s1"))
         assert (code, "comes from another machine" in said) == (1, True), said
+        assert "repeat `volstore setup server`" in said  # Systemd refuses a plain start after five that have failed.
         if is_recovered:
             site.done("operator", "recover", "--yes", own / "data")
         else:

@@ -49,7 +49,7 @@ def why_foreign(config: AgentConfig) -> str:
     return (
         f"{config.data_dir} {why}, and two machines must never be the server {config.name}. If this machine takes "
         f"that server's place, and the original never starts again, run `rm {shlex.quote(str(config.data_dir / FILE))}`"
-        ' and start the server again. Otherwise see "A clone of a host" in docs/setups/recovery.md'
+        ' and repeat `volstore setup server`. Otherwise see "A clone of a host" in docs/setups/recovery.md'
     )
 
 
