@@ -4,6 +4,7 @@ import os
 import shutil
 import signal
 import ssl
+import time
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 
@@ -104,6 +105,7 @@ def test_from_two_sites_through_a_takeover_and_home_again():
             ["dc2", "global", "learner"],
         ]
 
+        time.sleep(2)  # A server notes its commit index once a second. Before that, a restart knows no token.
         kill(site, *SECOND)
         register(site.client(), "lost")
         kill(site, *FIRST)
@@ -196,7 +198,7 @@ def test_a_site_that_has_missed_two_takeovers_lists_all_its_writes_since_the_fir
         register(site.client(), "lost")
         kill(site, "s1")
         boot(site, *SECOND)
-        wait_until(lambda: len(survivors(site, "s4")) == 2, 30)
+        wait_until(lambda: len(survivors(site, "s4")) == 2)
         take_over(site, "s4")
         for number in range(10):
             register(site.client("s4"), f"late-{number}")
