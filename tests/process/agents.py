@@ -104,7 +104,8 @@ class Agent:
     def start(self) -> None:
         assert self.process is None or self.process.poll() is not None
         command = ["agent", "--name", self.name]
-        command += ["--data-dir", str(self.folder / self.name), "--http-addr", self.http, "--raft-addr", self.raft]
+        command += ["--data-dir", str(self.folder / self.name), "--raft-addr", self.raft]
+        command += [] if "--http-addr" in self.flags else ["--http-addr", self.http]
         for member in self.servers:
             command += ["--server", member]
         environment = {k: v for k, v in os.environ.items() if not k.startswith(("VOLSTORE_", "NOMAD_"))}

@@ -143,6 +143,11 @@ def rows(packed: bytes) -> list[bytes]:
     return [row for _, count in reader.header.tables for row in reader.rows(count)]
 
 
+def _is_last_number(row: bytes, index: int) -> bool:
+    """Whether this is the counter of named claims, which has leapt at the restore with this index."""
+    return row.startswith(b"\x92\xcf") and row.endswith(msgspec.msgpack.encode(index))
+
+
 async def backup(session: aiohttp.ClientSession, node: Agent) -> bytes:
     async with session.get(f"{node.url}/v1/operator/snapshot") as response:
         assert response.status == 200, await response.text()
@@ -179,6 +184,7 @@ async def test_a_backup_under_load_is_restored_elsewhere_byte_for_byte(tmp_path:
                 Ancestor(unpack(saved)[0].origin, 0, unpack(saved)[0].index),
             ):
                 restored.remove(msgspec.msgpack.encode(row))
+            restored.remove(next(row for row in restored if _is_last_number(row, restored_at)))
             note = restored.pop()
             assert restored == rows(saved)
             assert b"restores" in note  # the history's own word of it
@@ -228,7 +234,7 @@ async def test_a_survivor_is_made_a_cluster_of_one_that_grows_again(tmp_path: Pa
         directory = tmp_path / survivor.name
         words = await asyncio.to_thread(offline.plan_recovery, directory, None)
         assert "The other members (s2, s3) would no longer be members" in words
-        assert "must never run again on their present data directories" in words
+        assert "Once the new cluster is resumed, it retires the other members" in words
         assert "a cluster of one now" in await asyncio.to_thread(offline.recover, directory, None)
         survivor.start()
         await until(partial(ready, session, survivor), what="the survivor to serve")

@@ -108,7 +108,8 @@ def test_a_nodes_certificate_names_only_its_id_and_a_name_has_one_machine(site):
     assert status_of(own, "PUT", path, {}, report | {"Name": "h8"}) == 409
     own.put(path, report)
     assert status_of(site.client(secret=body["NodeSecretID"]), "PUT", path, {}, report | {"Name": "H8"}) == 409
-    code, said = site.run(*site.server("twin", "--join", site.printed["server"], "--name", "S1"))
+    twin = site.server("twin", "--join", site.printed["server"])
+    code, said = site.run(*["S1" if word == "twin" else word for word in twin])
     assert (code, "S1 is a member already" in said) == (1, True)
 
 
