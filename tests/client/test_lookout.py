@@ -133,7 +133,11 @@ def test_a_quick_request_causes_no_probe():
 
 
 @pytest.mark.parametrize("fault", [SILENT, CUT_OFF])
-def test_many_watches_go_on_within_five_seconds_with_the_probes_of_one(fault):
+def test_many_watches_go_on_within_five_seconds_with_the_probes_of_one(fault, monkeypatch):
+    monkeypatch.setattr(
+        "volstore.client.members.SPREAD_AFTER", 10**6
+    )  # The watches must all stay at the faulty server.
+
     def probes_of(count):
         async def program(client):
             watches = [client.watch(Volume, "v") for _ in range(count)]

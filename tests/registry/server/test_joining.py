@@ -94,7 +94,7 @@ async def test_a_node_asks_one_member_after_the_other_until_it_is_added(members:
         await ask_to_be_added(
             ["127.0.0.1:1", first, second], PEER, lambda: bool(bodies), members, introduced.append, Obstacles()
         )
-    assert bodies == [{"Address": "127.0.0.1:4647", "Incarnation": "01", "Level": 1, "Name": "s4"}]
+    assert bodies == [{"Address": "127.0.0.1:4647", "Incarnation": "01", "Learner": False, "Level": 1, "Name": "s4"}]
 
 
 @pytest.mark.parametrize("answer", ["", "[]", "{}", "not JSON", '"text"'])
