@@ -22,6 +22,10 @@ from volstore.tls.certificates import new_key, public_pem
 _PATIENT = {"VOLSTORE_ELECTION_TIMEOUT_MIN": "1500ms", "VOLSTORE_ELECTION_TIMEOUT_MAX": "3s"}
 
 
+def _named(name, options):
+    return () if "--name" in options else ("--name", name)
+
+
 class Site:
     """Directories that stand for machines. The commands run in this process; what they start doesn't."""
 
@@ -51,11 +55,11 @@ class Site:
             first, second = free_ports(2)
             if second == first + 1:
                 self.ports[name] = first
-        return "setup", "server", "--name", name, "--dir", self.folder / name, "--port", self.ports[name], *more
+        return "setup", "server", *_named(name, more), "--dir", self.folder / name, "--port", self.ports[name], *more
 
     def node(self, name, *more):
         self.mounts.append(Mounts(self.folder / name / "node.sock", str(self.folder / name / "csi")))
-        return "setup", "node", "--name", name, "--dir", self.folder / name, *more
+        return "setup", "node", *_named(name, more), "--dir", self.folder / name, *more
 
     def token(self, role, *more, on="s1"):
         return self.done("setup", "token", "create", "--role", role, *more, on=on).split()[0]

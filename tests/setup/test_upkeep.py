@@ -103,4 +103,5 @@ def test_after_a_recovery_the_status_names_the_command_that_ends_the_lost_server
         assert cure, site.done("status")
         site.done("node", "replace", "--yes", *shlex.split(cure[1]))
         assert status_of(lost, "GET", "/v1/acl/tokens", {}) == 403
+        assert site.client().get("/v1/operator/raft/configuration")["Former"] == []
         assert not [problem for problem in site.problems("s1") if "recovery" in problem]
