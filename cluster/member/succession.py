@@ -130,9 +130,8 @@ class Succession:
             is_retired = said is not None and said.stopped_by is not None
             leader = (said.leader or "") if said is not None else ""
             obstacle = "" if one.settled else self._obstacles.get(_key(one), "")
-            found.append(
-                FormerStatus(one.name, one.address, one.settled, said is not None, is_retired, leader, obstacle)
-            )
+            answers = said is not None or obstacle == TAKES_NO_CALLS
+            found.append(FormerStatus(one.name, one.address, one.settled, answers, is_retired, leader, obstacle))
         return found
 
     def govern(self) -> None:

@@ -72,6 +72,7 @@ class Sites:
 
     async def plan(self) -> PromotionView:
         if await self._has_leader():
+            check_learners_known(self._state().level)
             status = self._log.status()
             here = sorted(seen.member.name for seen in status.members if seen.last_meta.get(SITE) == self._site)
             voters = sorted(seen.member.name for seen in status.members if seen.member.voter)
@@ -139,8 +140,6 @@ class Sites:
 
     async def check_resume(self) -> None:
         """Raise ApiError if this cluster was recovered from a cluster that still serves."""
-        if not self._log.lineage[2]:
-            return
         for former in await self._log.call_former():
             if former.leader or former.obstacle == TAKES_NO_CALLS:
                 how = f"has the leader {former.leader}" if former.leader else "runs an earlier release"

@@ -70,8 +70,9 @@ def _about(former: FormerView, *, is_rehearsal: bool) -> str:
         )
     if former.answers:
         return (
-            f"the former server {name} runs, and hasn't retired, so two clusters may serve. If that lasts, it knows "
-            f"none of this cluster's disks: stop {name}, and run `{remove}` here"
+            f"the former server {name} runs, and hasn't retired, so two clusters may serve. If {name} runs release "
+            f"0.8, stop it or upgrade it at once, because only later releases retire. Otherwise, if this lasts, {name} "
+            f"knows none of this cluster's disks: stop {name}, and run `{remove}` here"
         )
     if former.settled or is_rehearsal:
         return ""
