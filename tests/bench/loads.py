@@ -21,10 +21,9 @@ _PUT = b"\x0a\x03key\x12\x90\x03" + b"x" * 400
 
 def wrk(script: str, url: str, clients: int, seconds: int, *arguments: str) -> Figures:
     """This generator also returns the number of `requests`."""
-    file = str(Path(__file__).with_name(script))
-    command = ["wrk", "-t1", f"-c{clients}", f"-d{seconds}s", "--timeout", "10s", "-s", file]
+    command = ["wrk", "-t1", f"-c{clients}", f"-d{seconds}s", "--timeout", "10s", "-s", script]
     command += ["-H", f"X-Nomad-Token: {TOKEN}", "-H", "Content-Type: application/json", url, "--"]
-    done = subprocess.run([*command, *arguments], capture_output=True, text=True, check=True)
+    done = subprocess.run([*command, *arguments], cwd=Path(__file__).parent, capture_output=True, text=True, check=True)
     figures: Figures = json.loads(done.stdout.strip().splitlines()[-1])
     if figures["bad"]:
         raise RuntimeError(f"{figures['bad']:.0f} requests failed: {done.stdout}")
