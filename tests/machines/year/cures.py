@@ -9,7 +9,7 @@ from volstore.protocol.phrases import WENT_BACK
 _DOES_NOT_APPLY = re.compile(
     r"for good|shall stay off|tries the tunnel|journalctl|if it has a bad sector|Once the other|give .* up with"
     r"|If it is lost|if its disk is new|can't switch it off|\bDISK\b"  # No host has a disk to add.
-    r"|With nftables|With ufw"  # No host has a firewall.
+    r"|With nftables|With ufw|With firewalld"  # No host has a firewall.
 )
 _FOR_SERVERS = re.compile(r"volstore (volume|service|operator|node drain) |restic -r ")
 """Only these commands may run in the hub, which shares its files and its systemd with the machine of the tests."""
