@@ -1,6 +1,7 @@
 """The copies' traffic stays inside the tunnel, whatever happens to the hosts and their network."""
 
 import sys
+from functools import partial
 
 from tests.machines import wire
 from tests.machines.lab import at_once
@@ -155,3 +156,48 @@ def test_the_tunnel_follows_one_host_and_then_both_to_new_addresses(replicas):
     for host in hosts:
         replicas.start_writer(host)
     replicas.compare_copies()
+
+
+def newest_handshake(replicas, host, peer):
+    key = replicas.on(peer, "wg show volstore0 public-key").strip()
+    return int(dict(map(str.split, replicas.on(host, "wg show volstore0 latest-handshakes").splitlines()))[key])
+
+
+def test_the_tunnel_recovers_after_both_clocks_have_stepped_back(replicas):
+    """An interface that goes down loses its sessions, as it does within three minutes anyway."""
+    holder, other = hosts = replicas.settle()
+    for host in hosts:
+        replicas.on(host, "date -s '1 hour'")
+    try:
+        for host, peer in ((holder, other), (other, holder)):
+            before = newest_handshake(replicas, host, peer)
+            replicas.on(host, "ip link set volstore0 down")
+            replicas.until(lambda a=host, b=peer, then=before: newest_handshake(replicas, a, b) > then, "a handshake")
+            replicas.in_step()
+    finally:
+        for host in hosts:
+            replicas.on(host, "date -s '1 hour ago'")
+    at_once(*(partial(replicas.on, host, "ip link set volstore0 down") for host in hosts))
+    replicas.goes_on_alone(holder)
+    replicas.compare_copies()
+    replicas.until(lambda: "tunnel" not in replicas.problems(), "health is content")
+
+
+def test_a_third_host_that_is_blocked_and_then_dead_does_not_disturb_the_link(replicas):
+    """WireGuard itself renews a session every two minutes."""
+    third = replicas.host("c")
+    holder, other = hosts = replicas.settle()
+    replicas.until(lambda: newest_handshake(replicas, holder, third), "the holder has met the third host")
+    before, handshakes = epoch(replicas), set()
+
+    def is_undisturbed():
+        handshakes.add(newest_handshake(replicas, holder, other))
+        return len(handshakes) <= 2 and epoch(replicas) == before
+
+    for host in hosts:
+        host.reach(third.address, can=False)
+    replicas.stays(is_undisturbed, "the copies keep their session", 70)
+    third.power_cut()
+    replicas.stays(is_undisturbed, "the copies keep their session", 30)
+    replicas.heal()
+    replicas.until(lambda: holder.run("volstore node doctor").stdout.count("it reaches") == 2, "all hosts meet again")

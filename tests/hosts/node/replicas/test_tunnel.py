@@ -44,11 +44,11 @@ class Host:
     def is_up(self, mtu):
         return mtu == self.mtu
 
-    async def configure(self, key_file, mtu, routes, *, moved, silent):
+    async def configure(self, private_key, mtu, routes, *, moved, silent):
         if self.broken:
             raise self.broken
         self.mtu, self.routes, self.moved, self.silent = mtu, routes, self.moved | moved, self.silent | silent
-        return hashlib.sha256(key_file.read_bytes()).hexdigest()
+        return hashlib.sha256(private_key.encode()).hexdigest()
 
     async def prove(self, node_id, peer_id):
         self.proofs += 1
