@@ -1,5 +1,7 @@
 """What the helper of mount(8) refuses before it asks anybody."""
 
+import errno
+import os
 from functools import partial
 from pathlib import Path
 
@@ -75,3 +77,28 @@ def test_the_node_agents_warning_reaches_the_user(tmp_path, monkeypatch, capsys)
     monkeypatch.setattr(fstab, "_is_mounted", lambda path: True)
     assert main(["node", "mount-helper", "db", str(tmp_path)]) == 0
     assert capsys.readouterr().err == "Warning: volume db is created empty\n"
+
+
+@pytest.mark.parametrize(
+    ("options", "trouble", "code", "deeds"),
+    [
+        ([], "", 0, ["unbind", "flush", "end-hold"]),
+        ([], "busy", 32, ["unbind"]),
+        ([], "failed disk", 32, ["unbind", "flush", "end-hold"]),
+        (["--lazy"], "", 0, ["unbind", "end-hold"]),
+        (["--force"], "", 0, ["unbind", "end-hold"]),
+    ],
+)
+def test_an_unmount_flushes_once_nobody_can_write(tmp_path, monkeypatch, capsys, options, trouble, code, deeds):
+    def flush(path):
+        done.append("flush" if path.samefile(tmp_path) else path)
+        if trouble == "failed disk":
+            raise OSError(errno.EIO, "Input/output error")
+
+    done = []
+    monkeypatch.setattr(fstab.syscalls, "open_without_mounts", lambda path: os.open(path, os.O_PATH))
+    monkeypatch.setattr(fstab, "_unbind", lambda *arguments: done.append("unbind") or trouble == "busy")
+    monkeypatch.setattr(fstab, "sync_file_system", flush)
+    monkeypatch.setattr(fstab, "ask", lambda socket_path, request: done.append(request["Do"]) or [])
+    assert (main(["node", "umount-helper", str(tmp_path), *options]), done) == (code, deeds)
+    assert ("last writes may be lost: Input/output error" in capsys.readouterr().err) is (trouble == "failed disk")
