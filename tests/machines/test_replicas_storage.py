@@ -227,3 +227,19 @@ def test_a_resync_that_stands_still_is_named_and_begun_anew(replicas):
         replicas.on(standby, f"drbdsetup resume-sync {replicas.minor(standby)}")
     replicas.compare_copies()
     assert replicas.writes(holder) == run
+
+
+def test_a_holder_whose_disk_fails_freezes_without_its_node_agent(replicas):
+    holder, other = replicas.settle()
+    heard = replicas.on(other, "dmesg").count("pdsk( UpToDate -> Failed )")
+    replicas.on(holder, "systemctl kill --kill-whom=main -s STOP volstore-node")
+    try:
+        holder.pool.fail()
+        replicas.freezes(holder)
+        assert replicas.on(other, "dmesg").count("pdsk( UpToDate -> Failed )") == heard + 1
+        replicas.writes(other)
+    finally:
+        replicas.on(holder, "systemctl kill --kill-whom=main -s CONT volstore-node")
+    replicas.gives_up(holder)
+    holder.pool.restore()
+    replicas.compare_copies()

@@ -245,6 +245,9 @@ class Computer:
         yield
         self.agreeing = ""
 
+    def note_link(self, minor, link):
+        self.noted_link = link
+
     def split_brain_mark(self, minor):
         return self.folder / "split-brain"
 

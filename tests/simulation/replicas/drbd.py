@@ -1,4 +1,5 @@
-"""A model of DRBD 8.4 with protocol C, `fencing resource-and-stonith` and `on-io-error detach`.
+"""A model of DRBD 8.4 with protocol C, `fencing resource-and-stonith` and `on-io-error call-local-io-error`.
+That last option detaches a failed disk. Its handler only takes a step early that the node agent would take next.
 
 Each way of DRBD names the function in drivers/block/drbd from which it was read. Those functions behave alike in Linux
 6.1 and 6.12. SEEN marks a way that an experiment on guests with both kernels has also shown; all others were only read.

@@ -2,7 +2,7 @@
 
 NEEDED = {
     "new-resource": {"on-no-data-accessible": "suspend-io"},
-    "attach": {"fencing": "resource-and-stonith", "on-io-error": "detach"},
+    "attach": {"fencing": "resource-and-stonith", "on-io-error": "call-local-io-error"},
     "connect": {"protocol": "C", "cram-hmac-alg": "sha256"},
     "net-options": {},
     "disconnect": {"force": "yes"},

@@ -169,6 +169,9 @@ class ScriptedHost:
         yield
         self.agreeing = ""
 
+    def note_link(self, minor, link):
+        self.noted_link = link
+
     def split_brain_mark(self, minor):
         return self.folder / "split-brain"
 

@@ -11,6 +11,7 @@ import pytest
 
 from volstore.hosts.node.replicas.drbd import BEFORE_RESYNC, FENCE_PEER
 from volstore.hosts.node.replicas.handlers import Handlers
+from volstore.protocol.replica_notes import Link
 
 
 @pytest.fixture
@@ -117,6 +118,31 @@ def test_a_handler_without_its_folder_refuses(handlers):
 def test_a_split_brain_leaves_a_mark(handlers):
     subprocess.run([handlers.install(), "split-brain", "minor-7801"], check=True, timeout=60)
     assert (handlers.split_brain_mark(7801).exists(), handlers.waiting()) == (True, {})
+
+
+@pytest.mark.parametrize(("minor", "disconnects"), [(7800, True), (7801, False), (7802, False)])
+def test_a_failed_disk_disconnects_only_a_primary_and_drbd_need_not_wait(
+    handlers, tmp_path, monkeypatch, minor, disconnects
+):
+    (devices := tmp_path / "devices").write_text(
+        "7800: cs:Connected ro:Primary/Secondary ds:Failed/UpToDate C r-----\n"
+        "7801: cs:Connected ro:Secondary/Primary ds:Failed/UpToDate C r-----\n"
+        "7802: cs:StandAlone ro:Primary/Unknown ds:Failed/Outdated C r-----\n"
+    )
+    monkeypatch.setattr("volstore.hosts.node.replicas.handlers._DEVICES", devices)
+    for connected in (7800, 7801):
+        handlers.note_link(connected, Link(f"ipv6:[fe80::2%7]:{connected}", f"ipv6:[fe80::4%7]:{connected}", "b"))
+    (said, saying), (gate, opening) = os.pipe(), os.pipe()
+    (drbdsetup := tmp_path / "drbdsetup").write_text(f'#!/bin/sh\ncat /dev/fd/{gate}\necho "$@" >/dev/fd/{saying}\n')
+    drbdsetup.chmod(0o700)
+    environment = {"PATH": f"{tmp_path}:{os.defpath}"}
+    with os.fdopen(opening, "w") as opened, os.fdopen(gate), os.fdopen(saying, "w"):
+        command = [handlers.install(), "local-io-error", f"minor-{minor}"]
+        assert subprocess.call(command, env=environment, pass_fds=[saying, gate], timeout=60) == 0
+        opened.write("go on")
+    with os.fdopen(said) as lines:
+        assert lines.read() == "disconnect ipv6:[fe80::2%7]:7800 ipv6:[fe80::4%7]:7800 --force=yes\n" * disconnects
+    assert handlers.waiting() == {}
 
 
 def test_a_program_whose_path_the_kernel_cannot_hold_is_refused(tmp_path):

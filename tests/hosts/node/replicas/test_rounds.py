@@ -210,6 +210,7 @@ async def test_a_try_to_connect_forgets_a_split_brain_only_if_the_peer_was_repla
     host = start(IDLE, LONE, **({"link": Link("here", "there", "replaced")} if is_replaced else {}))
     host.split_brain_mark(MINOR).touch()
     assert (await host.round(), host.split_brain_mark(MINOR).exists()) == (["connect"], not is_replaced)
+    assert host.noted_link == host.rounds.note.link
 
 
 # Serving and giving up
