@@ -124,9 +124,27 @@ def test_a_flagged_or_damaged_pool_takes_no_writes_until_the_printed_commands_ha
     access = {"mount": {}, "access_mode": {"mode": "SINGLE_NODE_WRITER"}}
     staging = {"volume_id": name, "staging_target_path": "/srv/staged", "volume_capability": access}
     assert "may have lost blocks" in host.sh(lvm.calling("own", [("NodeStageVolume", staging)]))
-    if (ended := host.run(accepting)).returncode:  # Debian 12's repair drops all volumes.
-        assert "nothing left" in ended.stdout
-        cluster.sh("volstore volume delete t-check; volstore volume bin empty --yes t-check")
-        until(lambda: name not in lvm.logical_volumes(host, "own"), "the volume is gone")
-    else:
-        assert host.sh(reading) == "first\n"
+    host.sh(accepting)
+    works_again()
+
+    def sums():
+        summing = "volstore mount t-large /srv/large >/dev/null 2>&1; cd /srv/large; md5sum f* || :; cd /"
+        return set(host.sh(f"{summing}; volstore unmount t-large >/dev/null").splitlines())
+
+    cluster.sh("volstore volume create t-large --class lvm-own --size 128MiB")
+    filling = "head -c 96M /dev/urandom | split -b 4M - /srv/large/f"
+    host.sh(f"volstore mount t-large /srv/large; {filling}; volstore unmount t-large")
+    large, written = cluster.api("GET", "/v1/volume/csi/t-large")["ExternalID"], sums()
+    host.sh(f"{stopping}; {thin_damage.command('own', 'the superblock')}")
+    said = repair("Check of pool own/volstore-pool failed")
+    for command in re.findall("`(.*?)`", said):
+        host.sh(command)
+    works_again()
+    assert sums() == written
+
+    host.sh(f"{stopping}; {thin_damage.command('own', 'a leaf')}")
+    said = repair("Check of pool own/volstore-pool failed")
+    assert (large in said, name in said) == (True, False), said
+    host.sh(printed(f"--accept-loss {large}"))
+    works_again()
+    assert 24 - 6 <= len(sums() & written) < 24, "a leaf has at most 16 MiB"

@@ -84,11 +84,8 @@ def test_a_copy_that_has_lost_a_leaf_is_filled_anew_beside_the_metadata_of_an_ea
     damage(replicas, b, "a leaf")
     (repair,) = printed(replicas, "repair-pool")
     replicas.link_between(up=False)  # The record of the loss must outlast a reboot.
-    if (ended := b.run(repair)).returncode:
-        give_up_pool(replicas, b, ended.stdout)
-    else:
-        assert "blocks may be lost" in ended.stdout
-        assert {"volstore-pool_meta0", "volstore-pool_meta1"} <= replicas.logical_volumes(b)
+    assert "blocks may be lost" in replicas.on(b, repair)
+    assert {"volstore-pool_meta0", "volstore-pool_meta1"} <= replicas.logical_volumes(b)
     b.reboot()
     assert replicas.copies(volume)["b"]["State"] != "current"
     replicas.link_between(up=True)
@@ -104,7 +101,8 @@ def test_an_interrupted_repair_keeps_a_pool_file_stopped_across_a_reboot(replica
     _, a = replicas.with_holder("b")
     damage(replicas, a, "the list of volumes")
     (repair,) = printed(replicas, "repair-pool")
-    a.write("/usr/local/sbin/thin_dump", '#!/bin/sh\nrm "$0"; kill -9 $PPID\n', "755")
+    killing = '#!/bin/sh\ncase "$*" in *_meta0) rm "$0"; kill -9 $PPID;; *) exec /usr/sbin/thin_dump "$@";; esac\n'
+    a.write("/usr/local/sbin/thin_dump", killing, "755")
     assert a.run(repair).returncode != 0
     assert "volstore-pool_meta0" in replicas.logical_volumes(a)
     a.reboot()
@@ -114,6 +112,13 @@ def test_an_interrupted_repair_keeps_a_pool_file_stopped_across_a_reboot(replica
     assert "blocks may be lost" in replicas.on(a, printed(replicas, "repair-pool")[0])
     replicas.compare_copies()
     assert replicas.whole_resyncs(a)
+
+
+def test_a_pool_without_its_superblock_is_repaired_and_its_copy_is_refilled(replicas):
+    _, b = replicas.with_holder("a")
+    damage(replicas, b, "the superblock")
+    assert "blocks may be lost" in replicas.on(b, printed(replicas, "repair-pool")[0])
+    replicas.compare_copies()
 
 
 def test_a_pool_beyond_repair_is_given_up(replicas):
@@ -126,7 +131,7 @@ def test_a_pool_beyond_repair_is_given_up(replicas):
 
 
 def test_the_only_current_copy_serves_after_a_loss_only_if_a_person_chooses_it(replicas):
-    """This comes last, because it may lose data. Debian 12's repair leaves nothing of b's copy, so a's is chosen."""
+    """This comes last, because it may lose data."""
     b, a = replicas.with_holder("b")
     before = set(replicas.records())
     replicas.link_between(up=False)

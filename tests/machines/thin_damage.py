@@ -22,6 +22,8 @@ def blocks_of(metadata, part):
     """A repair can rebuild "counts". "a leaf" has mappings of the newest volume, which needs over 16 MiB of data."""
     if part == "everything":
         return range(len(metadata) // BLOCK)
+    if part == "the superblock":
+        return [0]
     (root,) = struct.unpack_from("<Q", metadata, {"counts": 80, "a leaf": 320, "the list of volumes": 328}[part])
     if part != "a leaf":
         return [root]

@@ -33,7 +33,10 @@ class Volume:
     when_full: str = "queue"
     damage: str = ""
     """What is wrong with a pool's metadata. A repair mends "counts" without a loss. It can't read "a leaf", takes
-    "an older tree", drops "all volumes", and fails at "everything"."""
+    "an older tree", drops "all volumes", needs the geometry for "the superblock", finds "no blocks", has "no spare" to
+    write to, and fails at "everything"."""
+    is_spared: bool = False
+    """Whether the damage of the pool leaves this volume's tree whole."""
     is_dropped: bool = False
 
 
@@ -61,6 +64,7 @@ class Model:
 
     async def run(self, program, *arguments, lock=None, good=(0,)):
         if program == "lvm":
+            self.lvm_settings = arguments[2] if arguments[1:] else ""
             program, arguments = arguments[0], arguments[3:]
         if program == "version":
             return "LVM version: 2.03.16(2)\nDriver version: 4.47.0"
@@ -75,6 +79,9 @@ class Model:
         self.scans += not named and program in (*WRITERS, "fullreport", "lvchange")
         if self.is_away:
             raise Refusal("INTERNAL", f'{program} failed with exit code 5: Volume group "vg" not found')
+        if program == "lvs":
+            is_of_pool = "vg/" in arguments[-1]
+            return "7 65536\n" if is_of_pool else "".join(f"{name} {at}\n" for at, name in enumerate(self._thin()))
         if program == "fullreport":
             return json.dumps({"report": [self._report()]})
         if program in WRITERS:
@@ -125,6 +132,8 @@ class Model:
         self.volumes[words[2]] = self.volumes.pop(words[1])
 
     def _lvchange(self, options, words):
+        if f"{POOL}_tmeta" in words:  # Without a superblock, only the thin tools are asked.
+            (self.mapper / "vg-volstore--pool_tmeta").touch()
         for name in set(words) - {f"{POOL}_tmeta"}:
             volume = self.volumes[name]
             volume.is_skipped |= options.get("--setactivationskip") == "y"
@@ -136,7 +145,7 @@ class Model:
 
     def _lvconvert(self, options, words):
         pool = self.volumes[POOL]
-        if pool.damage == "everything":
+        if pool.damage == "no spare" or (pool.damage == "the superblock" and "thin_restore" not in self.lvm_settings):
             raise ProgramFailed("lvconvert", 5, "Manual repair required!")
         numbers = [int(name.removeprefix(f"{POOL}_meta")) for name in self.volumes if name.startswith(f"{POOL}_meta")]
         self.volumes[f"{POOL}_meta{max(numbers, default=-1) + 1}"] = Volume(EXTENT, damage=pool.damage)
@@ -146,10 +155,23 @@ class Model:
 
     def _thin_dump(self, options, words):
         name = words[-1].rpartition("/vg-")[2].replace("--", "-")
-        damage = "" if name == f"{POOL}_tmeta" else self.volumes[name].damage
-        if damage == "all volumes" or (damage == "a leaf" and "--skip-mappings" not in options):
+        damage = self.volumes[name.removesuffix("_tmeta")].damage
+        thin_ids = [int(options["--dev-id"])] if "--dev-id" in options else range(len(self._thin()))
+        if "--dev-id" in options and self.volumes[self._thin()[thin_ids[0]]].is_spared:
+            damage = ""
+        if "--repair" in options and damage != "everything":
+            geometry = [options[f"--{key}"] for key in ("transaction-id", "data-block-size", "nr-data-blocks")]
+            assert geometry == ["7", "128", str(self.volumes[POOL].size // 65536)]
+        elif damage not in ("", "counts", "an older tree"):
             raise ProgramFailed("thin_dump", 64, "checksum error")
-        return f'<device dev_id="1" mapped_blocks="{601 if damage == "an older tree" else 600}" transaction="0">'
+        count = 601 if damage == "an older tree" else 600
+        mapping = f'<range_mapping origin_begin="0" data_begin="0" length="{count}" time="0"/>' * (
+            damage != "no blocks"
+        )
+        return "".join(f'<device dev_id="{at}" mapped_blocks="{count}">{mapping}</device>' for at in thin_ids)
+
+    def _thin(self):
+        return [name for name, volume in self.volumes.items() if volume.type == "thin"]
 
     def _vgchange(self, options, words):
         self.tags += options["tags"]

@@ -38,7 +38,9 @@ async def why_not_staged(host):
 
 
 @pytest.mark.parametrize("has_earlier", [False, True])
-@pytest.mark.parametrize(("harm", "loses"), [("counts", False), ("a leaf", True), ("an older tree", True)])
+@pytest.mark.parametrize(
+    ("harm", "loses"), [("counts", False), ("a leaf", True), ("an older tree", True), ("the superblock", True)]
+)
 async def test_the_metadata_of_this_repair_decides(host, model, harm, loses, has_earlier):
     if has_earlier:
         model.volumes[f"{POOL}_meta0"] = Volume(1, damage="counts" if loses else "a leaf")
@@ -65,7 +67,7 @@ async def test_no_interruption_lets_a_volume_be_used_or_hides_the_loss_from_the_
 
 
 async def test_after_a_boot_the_plugin_leaves_a_pool_stopped_whose_repair_was_not_checked(host, model, monkeypatch):
-    model.volumes[POOL].damage, model.dies_after = "a leaf", 2
+    model.volumes[POOL].damage, model.dies_after = "a leaf", 6
     with pytest.raises(Refusal, match="died"):
         await repair.repair("vg", host.run)
     model.dies_after, model.activated = None, set()
@@ -111,7 +113,31 @@ async def test_a_volume_of_which_nothing_is_left_can_only_be_deleted(host, model
     assert not (await host.report()).faults
 
 
-@pytest.mark.parametrize(("obstacle", "said"), [("everything", "lvremove --yes -ff"), ("a user", "unmount them")])
+async def test_a_volume_whose_tree_is_whole_needs_no_acceptance(host, model):
+    damaged = await host.create("damaged")
+    model.volumes[POOL].damage, model.volumes[host.volume].is_spared = "a leaf", True
+    said = await repair.repair("vg", host.run)
+    assert (re.findall(r"--accept-loss (\w+)", said), await why_not_staged(host)) == ([damaged], "")
+
+
+async def test_no_pool_is_offered_for_removal_before_its_metadata_was_read(host, model, monkeypatch):
+    async def refuse(*arguments):
+        raise Refusal("INTERNAL", "the disk is away")
+
+    monkeypatch.setattr(repair._Pool, "_geometry", refuse)
+    with pytest.raises(Refusal, match=r"unchanged \(the disk is away\). Mend that, and repeat this command$"):
+        await repair.repair("vg", host.run)
+
+
+@pytest.mark.parametrize(
+    ("obstacle", "said"),
+    [
+        ("everything", "can read none of its volumes.*lvremove --yes -ff"),
+        ("no blocks", "no block of any volume was found.*lvremove --yes -ff"),
+        ("no spare", r"can still be read, wholly or in part: volstore_volume_\w+\. .*lvremove --yes -ff"),
+        ("a user", "unmount them"),
+    ],
+)
 async def test_a_repair_that_does_not_happen_changes_nothing(host, model, obstacle, said):
     model.volumes[POOL].damage, model.volumes[host.volume].is_open = obstacle, obstacle == "a user"
     before = repr(model.volumes)

@@ -11,7 +11,7 @@ REPAIR_KEY = "repair"
 """The pool has a tag with this key until a repair has been checked. Its value is the name of the logical volume in
 which that repair leaves the old metadata."""
 LOST_TAG = f"{OWN_TAG}.lost-blocks"
-"""A logical volume has this tag if it was in the pool during a repair that may have lost blocks."""
+"""A logical volume has this tag if a repair of the pool may have lost some of its blocks."""
 _MOST_NAMED = 3
 
 

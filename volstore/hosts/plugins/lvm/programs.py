@@ -26,7 +26,7 @@ PACKAGES = {
     **dict.fromkeys(("mount", "losetup"), "mount"),
     "modprobe": "kmod",
     **dict.fromkeys(("drbdsetup", "drbdmeta"), "drbd-utils"),
-    **dict.fromkeys(("thin_check", "thin_dump"), "thin-provisioning-tools"),
+    **dict.fromkeys(("thin_check", "thin_dump", "thin_restore"), "thin-provisioning-tools"),
     **dict.fromkeys(("mkfs.ext4", "e2fsck", "resize2fs"), "e2fsprogs"),
     **dict.fromkeys(("mkfs.xfs", "xfs_growfs"), "xfsprogs"),
 }
@@ -106,13 +106,18 @@ async def _exit_code(command: list[str], lock: int | None, output: int, errors: 
 
 
 async def lvm(
-    command: str, *arguments: str, lock: int | None = None, disks: Sequence[str] = (), checking: str = ""
+    command: str,
+    *arguments: str,
+    lock: int | None = None,
+    disks: Sequence[str] = (),
+    checking: str = "",
+    more: Sequence[str] = (),
 ) -> str:
     """Run an LVM command. It reads only `disks`, or all disks of this host if none are given. `checking` is the option
-    with which it runs thin_check, in place of the usual ones."""
+    with which it runs thin_check, in place of the usual ones. `more` has further settings."""
     only = [f"--devices={','.join(disks)}"] if disks else []
     of_check = [f'global/thin_check_options=["{checking}"]'] if checking else _accepting_leaks()
-    settings = [*_SETTINGS, *of_check, *([] if disks else await _without_replicated_disks())]
+    settings = [*_SETTINGS, *of_check, *more, *([] if disks else await _without_replicated_disks())]
     return await run("lvm", command, "--config", " ".join(settings), *only, *arguments, lock=lock)
 
 

@@ -109,8 +109,8 @@ def repair_pool(group_name: str, accepted: tuple[str, ...]) -> None:
     Run this as root on the pool's host when health asks for it. It serves the pools of --lvm and of --replicated. If it
     is interrupted, the pool stays stopped until you repeat it.
 
-    If blocks may be lost, each replicated copy in the pool is refilled from its other copy. Any other volume or
-    snapshot in the pool can't be used until you accept its loss.
+    A replicated copy that may have lost blocks is refilled from its other copy. Any other such volume or snapshot can't
+    be used until you accept its loss.
     """
 
     checked_name(group_name)
