@@ -32,7 +32,7 @@ async def registry(cli, monkeypatch):
 async def test_deleted_tokens_come_back_only_on_request_and_are_named(cli, registry, option):
     for name, ttl in (("ann", "1h"), ("expired", "5s")):
         made = await cli("acl", "token", "create", "--type=management", "--name", name, "--ttl", ttl)
-        assert "an outage prolongs the token" in made.stderr
+        assert (made.code, made.stderr) == (0, "")
     await cli("operator", "backup", "save", "x.snap")
     registry.apply(AdvanceTime(registry.state.log_time, 60 * 10**9))
     (ann,) = (token for token in registry.state.access.tokens if token.name == "ann")
