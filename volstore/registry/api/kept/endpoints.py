@@ -144,13 +144,16 @@ KEPT = Resource[KeptVolume](
 
 
 def _list(call: http.Call) -> http.Query:
-    volume_id = call.query.text("volume_id")
+    volume_id, disk = call.query.text("volume_id"), (call.query.text("plugin"), call.query.text("external_id"))
+    if any(disk) and not all(disk):
+        raise ApiError(400, "validation: give both plugin and external_id, because each plugin names its own disks")
 
     def visible(state: State) -> Iterator[KeptVolume]:
         """Only a management token sees the volumes of a namespace that was deleted, because a new
         namespace may be somebody else's."""
         sees_all = call.caller.rights(state).acl.management
-        return iter([row for row in state.kept if sees_all or not in_remade_namespace(state, row)])
+        rows = state.kept.on_disk(*disk) if all(disk) else state.kept
+        return iter([row for row in rows if sees_all or not in_remade_namespace(state, row)])
 
     deletes = cache(lifecycle_volumes.plugin_deletes)  # It looks at all controllers, and rows share few plugins.
     measured = replaced(KEPT, view=lambda state, row: _view(state, row, used_bytes(call, row.volume), deletes))
@@ -271,6 +274,8 @@ LIST = http.Read(
     parameters=(
         http.NAMESPACE,
         http.Parameter("volume_id", "Only those that had this ID."),
+        http.Parameter("plugin", "The plugin of the disk that external_id names."),
+        http.Parameter("external_id", "Only those of exactly this disk. It needs plugin too."),
         *http.LISTING,
         *http.BLOCKING,
     ),

@@ -1,12 +1,13 @@
 /** Who may do what, and by which rule? */
 
 import { present, to } from '../address.js'
-import { ask, attempt, get, Refused, segment, serverAddress } from '../api.js'
+import { ask, attempt, get, Refused, segment } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
+import { connecting, learnAuthority } from '../parts/connecting.js'
 import { brokenPart, failure, head, linkButton, nothing, section, stateOf } from '../parts/pieces.js'
 import { access } from '../parts/session.js'
-import { forShell, snippet } from '../parts/snippets.js'
+import { snippet } from '../parts/snippets.js'
 import { local } from '../parts/time_ago.js'
 import { adjust } from '../showing.js'
 import { short } from '../words.js'
@@ -48,6 +49,7 @@ async function load({ query }, signal) {
     attempt(ask('acl/tokens', { query: { per_page: MOST, next_token: query.from }, signal })),
     attempt(get('acl/why', { capability, namespace, accessor }, signal)),
     policy ? attempt(get(`acl/policy/${segment(policy)}`, {}, signal)) : {},
+    learnAuthority(signal),
   ])
   if (why.error instanceof Refused && why.error.status === 403 && policies.error) throw why.error
   return { policies, roles, tokens, why, opened, asked: query }
@@ -103,25 +105,35 @@ function draw({ policies, roles, tokens, why, opened, asked }, at) {
         ),
       ),
     tokens.value?.next && h('p', {}, linkButton('More tokens', to(['access'], { from: tokens.value.next }))),
-    commands(),
+    commands(policies.value ?? []),
   ]
 }
 
-/** The console creates neither policies nor tokens, so it shows the commands that do. */
-function commands() {
-  const command = (/** @type {string} */ verb) => `volstore acl ${verb} --address=${forShell(serverAddress())}`
-  const rules = ['namespace "default" { policy = "write" }', 'plugin { policy = "read" }']
+/** The console creates neither policies nor tokens, so it shows the commands that do. @param {Named[]} policies */
+function commands(policies) {
+  /** @param {string} holder @param {string} grant */
+  function example(holder, grant) {
+    // A policy replaces any policy of the same name, so the example takes a name that is free.
+    let name = `${grant}-default`
+    for (let number = 2; policies.some((row) => row.Name === name); number += 1) name = `${grant}-default-${number}`
+    return [
+      `volstore acl policy apply ${name} - <<'END' &&`,
+      `namespace "default" { policy = "${grant}" }`,
+      'plugin { policy = "read" }',
+      'END',
+      `volstore acl token create --name=${holder} --policy=${name} --ttl=24h`,
+    ].join('\n')
+  }
   return section(
-    'Create a policy or a token',
+    'Create a policy and a token',
     h(
       'p',
       { class: 'lead' },
-      'These commands need a management token in ',
-      h('code', {}, 'VOLSTORE_TOKEN'),
-      '. The example lets ann manage the volumes of the namespace default. Choose your own names, because a policy replaces any policy of the same name.',
+      'These examples are for the namespace default, and need a management token. If you choose another name for the policy, take a new name, because a policy replaces any policy of the same name.',
     ),
-    snippet('Create a policy', [`${command('policy apply')} storage - <<'END'`, ...rules, 'END'].join('\n'), true),
-    snippet('Create a token', `${command('token create')} --name=ann --policy=storage --ttl=24h`, true),
+    connecting(true),
+    snippet('A token that may only read', example('reader', 'read'), true),
+    snippet('A token that may manage volumes', example('writer', 'write'), true),
   )
 }
 

@@ -51,9 +51,7 @@ export const allocations = listing({
   ],
   empty: [
     'No allocations yet',
-    'A scheduler reports what it runs, and ',
-    h('code', {}, 'volstore mount'),
-    ' makes one for itself.',
+    'A scheduler reports what it runs, and a node agent makes an allocation for each mount.',
   ],
 })
 

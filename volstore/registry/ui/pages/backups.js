@@ -177,7 +177,7 @@ export const backups = listing({
     { name: 'Backup', cell: (backup) => [described(backup), h('small', {}, namespaceTag(backup.Namespace))] },
     { name: 'Actions', buttons: true, cell: (backup) => actions(backup, backup.VolumeID, itsVolume(backup)) },
   ],
-  empty: ['No backups yet', 'An operator sets them up with ', h('code', {}, 'volstore volume backup setup'), '.'],
+  empty: ['No backups yet', 'To set them up, see ', h('code', {}, 'volstore volume backup setup --help'), '.'],
 })
 
 /** @param {string} namespace @param {string} id @param {AbortSignal} signal @returns {Promise<OfVolume>} */

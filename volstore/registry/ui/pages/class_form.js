@@ -101,8 +101,8 @@ export function editClass(shown) {
     consequence: [
       [
         'The default size is for new volumes. The other settings also apply to the existing volumes of this class. ',
-        'Parameters, mount options, namespaces and secrets stay as they are: change them with ',
-        h('code', {}, 'volstore class apply FILE'),
+        'Parameters, mount options, namespaces and secrets stay as they are: to change them, see ',
+        h('code', {}, 'volstore class apply --help'),
         '.',
       ],
     ],

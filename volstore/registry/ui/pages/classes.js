@@ -38,8 +38,8 @@ export const classes = listing({
   ],
   empty: [
     'No classes yet',
-    'A class names a plugin and its settings, so that a new volume needs only an ID. Add one with ',
-    h('code', {}, 'volstore class apply FILE'),
+    'A class names a plugin and its settings, so that a new volume needs only an ID. To add a class, see ',
+    h('code', {}, 'volstore class apply --help'),
     '.',
   ],
 })

@@ -7,13 +7,15 @@
  * @typedef {Record<string, any>} Volume A volume with the API's fields.
  */
 
-import { visible } from '../words.js'
+import { bytes, parseSize, visible } from '../words.js'
 
 /** The form's fields that are maps, with a line for each entry. */
 export const MAPS = ['Meta', 'Secrets', 'Parameters', 'Context']
 const TEXTS = ['ID', 'Name', 'Namespace', 'ExternalID', 'PluginID']
-const MODES = ['AccessMode', 'AttachmentMode']
-const FIELDS = [...TEXTS, ...MODES, ...MAPS]
+const FIELDS = [...TEXTS, 'Capacity', 'Modes', 'FSType', 'MountFlags', ...MAPS]
+
+/** A read shows this in place of the mount flags. Sent back alone, it keeps them. */
+export const REDACTED = '[REDACTED]'
 
 const BLANK = {
   Namespace: 'default',
@@ -26,12 +28,24 @@ const REPEATED = 'ID Name Namespace ExternalID PluginID Context MountOptions Req
 /** Whether a line can hold this entry of a map. The others aren't shown, and stay. @param {[string, string]} entry */
 const fitsALine = ([name, value]) => name === name.trim() && !name.includes('=') && !/[\r\n]/.test(name + value)
 
-/** @param {string} text @returns {[string, string][]} */
-const entriesOf = (text) =>
-  text
-    .split('\n')
-    .filter((line) => line.trim())
-    .map((line) => [line.slice(0, line.indexOf('=')).trim(), line.slice(line.indexOf('=') + 1)])
+/** @param {string} text */
+const filledLines = (text) => text.split('\n').filter((line) => line.trim())
+
+/**
+ * Blanks around a name or a value don't count. Only a stored value keeps its blanks, while its line is left alone.
+ * @param {string} text @param {Record<string, string>} [stored] @returns {[string, string][]}
+ */
+const entriesOf = (text, stored) =>
+  filledLines(text).map((line) => {
+    const [name, value] = [line.slice(0, line.indexOf('=')).trim(), line.slice(line.indexOf('=') + 1)]
+    return [name, value === stored?.[name] ? value : value.trim()]
+  })
+
+/** The access mode and the attachment mode in each line of the field Modes. @param {string} text */
+export const modesOf = (text) => filledLines(text).map((line) => line.split(' '))
+
+/** @param {string[][]} modes */
+export const textOfModes = (modes) => modes.map((mode) => mode.join(' ')).join('\n')
 
 /** @param {[string, string][]} entries */
 const linesOf = (entries) => entries.map((entry) => entry.join('=')).join('\n')
@@ -39,7 +53,13 @@ const linesOf = (entries) => entries.map((entry) => entry.join('=')).join('\n')
 /** A volume's field as the form shows it. @param {Volume} volume @param {string} name @returns {string} */
 export function textOf(volume, name) {
   if (MAPS.includes(name)) return linesOf(Object.entries(volume[name] ?? {}).filter(fitsALine))
-  return (MODES.includes(name) ? (volume.RequestedCapabilities?.[0] ?? volume) : volume)[name] ?? ''
+  if (name === 'Capacity') return volume.Capacity ? bytes(volume.Capacity) : ''
+  if (name === 'FSType') return volume.MountOptions?.FSType ?? ''
+  if (name === 'MountFlags') return (volume.MountOptions?.MountFlags ?? []).join('\n')
+  if (name !== 'Modes') return volume[name] ?? ''
+  /** @type {Volume[]} */
+  const modes = volume.RequestedCapabilities?.length ? volume.RequestedCapabilities : [volume]
+  return textOfModes(modes.filter((mode) => mode.AccessMode).map((mode) => [mode.AccessMode, mode.AttachmentMode]))
 }
 
 export class Draft {
@@ -55,6 +75,8 @@ export class Draft {
 
   /** The server's refusals by field, until the field changes. @type {Record<string, string>} */
   refusals = {}
+  /** Whether the volume shall have no secrets, not even those of a volume in the bin that has its disk. */
+  dropsSecrets = false
 
   /** @param {Volume} [registered] The volume to change. Without it, the draft is of a new volume. */
   constructor(registered) {
@@ -77,7 +99,7 @@ export class Draft {
 
   /** The fields that differ from the base. */
   edited() {
-    return FIELDS.filter((name) => this.text(name) !== textOf(this.#base, name))
+    return FIELDS.filter((name) => this.text(name).trim() !== textOf(this.#base, name).trim())
   }
 
   /** The entries of a map that no line can hold. @param {string} name @returns {[string, string][]} */
@@ -108,9 +130,9 @@ export class Draft {
     for (const name of FIELDS) {
       if (!edited.includes(name)) this.#typed.delete(name)
       else if (MAPS.includes(name)) {
-        const [before, mine, merged] = [textOf(this.#base, name), this.text(name), textOf(now, name)].map(
-          (text) => new Map(entriesOf(text)),
-        )
+        const before = new Map(entriesOf(textOf(this.#base, name), this.#base[name]))
+        const mine = new Map(entriesOf(this.text(name), this.#base[name]))
+        const merged = new Map(entriesOf(textOf(now, name), now[name]))
         for (const key of before.keys()) if (!mine.has(key)) merged.delete(key)
         for (const [key, value] of mine) if (before.get(key) !== value) merged.set(key, value)
         this.#typed.set(name, linesOf([...merged]))
@@ -122,31 +144,36 @@ export class Draft {
   /** The volume to send. What a change leaves out, such as labels and secrets, stays as it is. @returns {Volume} */
   volume() {
     const base = this.#base
-    const made = this.registered
-      ? Object.fromEntries(REPEATED.split(' ').map((name) => [name, base[name]]))
-      : { ...base }
+    // A volume that was registered with modes at its top keeps that form only if they are sent back.
+    const repeated = [...REPEATED.split(' '), 'AccessMode', 'AttachmentMode']
+    const made = this.registered ? Object.fromEntries(repeated.map((name) => [name, base[name]])) : { ...base }
     for (const name of this.edited()) {
-      if (TEXTS.includes(name)) made[name] = this.text(name)
-      else if (MAPS.includes(name))
-        made[name] = Object.fromEntries([...this.unshown(name), ...entriesOf(this.text(name))])
+      const text = this.text(name)
+      if (TEXTS.includes(name)) made[name] = text.trim()
+      else if (MAPS.includes(name)) made[name] = Object.fromEntries([...this.unshown(name), ...entriesOf(text, base[name])])
+      else if (name === 'Capacity') made.Capacity = text.trim() && !sizeFault(text) ? parseSize(text) : 0
+      else if (name === 'FSType') made.MountOptions = { ...made.MountOptions, FSType: text.trim() }
+      else if (name === 'MountFlags')
+        made.MountOptions = { ...made.MountOptions, MountFlags: filledLines(text).map((flag) => flag.trim()) }
       else {
-        const first = Object.fromEntries(MODES.map((mode) => [mode, this.text(mode)]))
-        made.RequestedCapabilities = [first, ...(base.RequestedCapabilities ?? []).slice(1)]
-        for (const mode of MODES) delete made[mode]
+        made.RequestedCapabilities = modesOf(text).map(([AccessMode, AttachmentMode]) => ({ AccessMode, AttachmentMode }))
+        delete made.AccessMode
+        delete made.AttachmentMode
       }
     }
+    if (this.dropsSecrets) made.Secrets ??= {}
     return made
   }
 
   /** The draft's errors, by field. @returns {Record<string, string>} */
   faults() {
     const found = this.registered ? {} : identityFaults(this.volume())
-    for (const name of this.edited().filter((name) => MAPS.includes(name))) {
-      const fault = linesFault(this.text(name))
+    for (const name of this.edited()) {
+      const text = this.text(name)
+      const staysSet = this.registered && ['Name', 'Capacity'].includes(name)
+      const fault = staysSet && !text.trim() ? 'This can be replaced, but not emptied.' : CHECKS[name]?.(text)
       if (fault) found[name] = fault
     }
-    if (this.registered && this.edited().includes('Context') && !Object.keys(this.volume().Context).length)
-      found.Context = 'A context can be replaced, but not emptied.'
     return { ...this.refusals, ...found }
   }
 }
@@ -175,6 +202,27 @@ function linesFault(text) {
   return twice && `“${twice.slice(0, 40)}” is given twice.`
 }
 
+/** @param {string} text */
+function sizeFault(text) {
+  try {
+    if (text.trim()) parseSize(text)
+    return undefined
+  } catch (error) {
+    return /** @type {Error} */ (error).message
+  }
+}
+
+/** The error in a field's text, by field. @type {Record<string, (text: string) => string | false | undefined>} */
+const CHECKS = {
+  ...Object.fromEntries(MAPS.map((name) => [name, linesFault])),
+  Capacity: sizeFault,
+  Modes: (text) => new Set(filledLines(text)).size < filledLines(text).length && 'A mode is given twice.',
+  MountFlags: (text) =>
+    text.includes(REDACTED) &&
+    text.trim() !== REDACTED &&
+    `${REDACTED} stands for all present flags. To change any, write all flags in its place.`,
+}
+
 /** The fields in which two readings of a volume differ. @param {Volume} one @param {Volume} other */
 export const differences = (one, other) =>
-  [...REPEATED.split(' '), 'Meta'].filter((name) => JSON.stringify(one[name]) !== JSON.stringify(other[name]))
+  [...REPEATED.split(' '), 'Meta', 'Parameters', 'Capacity'].filter((name) => JSON.stringify(one[name]) !== JSON.stringify(other[name]))

@@ -6,17 +6,21 @@ import { h } from '../dom.js'
 import { confirm, isOutdated } from '../parts/action.js'
 import { OWN } from '../parts/conditions.js'
 import { counted } from '../words.js'
+import { ownersOf } from './disks.js'
 import { differences, textOf } from './draft.js'
 
 /** @typedef {import('./draft.js').Draft} Draft */
 /** @typedef {import('./draft.js').Volume} Volume */
+/** @typedef {{text: string, kept?: {Namespace: string, ID: string}}} DiskWarning `kept`: the disk's volume in the bin. */
 
 /** The fields' names for people. @type {Record<string, string>} */
 export const LABELS = {
   ExternalID: 'External ID',
   PluginID: 'Plugin',
-  AccessMode: 'Access mode',
-  AttachmentMode: 'Attachment mode',
+  Capacity: 'Size',
+  Modes: 'Access modes',
+  FSType: 'File system',
+  MountFlags: 'Mount flags',
   Meta: 'Labels',
   RequestedCapabilities: 'Access modes',
   MountOptions: 'Mount options',
@@ -38,31 +42,40 @@ export const read = (volume, signal) =>
   get(`volume/csi/${segment(volume.ID)}`, { namespace: placeOf(volume).Namespace }, signal)
 
 /**
- * Warn if a volume's disk is registered already, or is that of an earlier volume of the same file.
- * @param {Volume[]} volumes @param {AbortSignal} [signal] @returns {Promise<string[]>} For each volume a text, or ''.
+ * Warn if a volume's disk is registered already, is that of an earlier volume of the same file, or is in the bin.
+ * @param {Volume[]} volumes @param {AbortSignal} [signal] @returns {Promise<DiskWarning[]>} One for each volume.
  */
-export const sharedDisks = (volumes, signal) =>
+export const diskWarnings = (volumes, signal) =>
   Promise.all(
-    volumes.map(async ({ ID: id, PluginID: plugin, ExternalID: disk }, place) => {
-      if (!plugin || !disk) return ''
-      const { value } = await attempt(get('volumes/find', { namespace: '*', plugin, external_id: disk }, signal))
-      const other = [...(value?.Volumes ?? []), ...volumes.slice(0, place)].find(
-        (row) => row.PluginID === plugin && row.ExternalID === disk,
-      )
-      if (!other) return ''
-      const which = `volume ${other.ID} in namespace ${placeOf(other).Namespace}`
-      return `The disk ${disk} belongs to ${which} already. As ${id || 'a second volume'}, it would have the same data under two names.`
+    volumes.map(async (volume, place) => {
+      const { ID: id, PluginID: plugin, ExternalID: disk } = volume
+      const { registered, kept } = await ownersOf(volume, signal)
+      const other =
+        registered ?? volumes.slice(0, place).find((row) => disk && row.PluginID === plugin && row.ExternalID === disk)
+      const which = (/** @type {Volume} */ owner) => `volume ${owner.ID} in namespace ${placeOf(owner).Namespace}`
+      if (other) {
+        const twice = `As ${id || 'a second volume'}, it would have the same data under two names.`
+        return { text: `The disk ${disk} belongs to ${which(other)} already. ${twice}` }
+      }
+      const lost = 'A register doesn’t bring back its labels, context, mount options and secrets.'
+      return kept ? { text: `The disk ${disk} is in the bin, as ${which(kept)}. ${lost}`, kept } : { text: '' }
     }),
   )
 
+/** @param {DiskWarning} [warning] */
+export const warningText = ({ text, kept } = { text: '' }) =>
+  text && [text, kept && [' ', h('a', { href: volumeAddress(kept) }, `Restore ${kept.ID} instead`)]]
+
 /** The words by which the server's refusals name the form's fields. The most specific come first. */
 const NAMED = Object.entries({
+  MountFlags: /mount ?(flag|option)/i,
   Meta: /\blabel|\bmeta\b/i,
   Secrets: /\bsecret/i,
   Parameters: /\bparameter/i,
   Context: /\bcontext/i,
   ExternalID: /external ?id/i,
-  AccessMode: /capabilit|access mode/i,
+  Modes: /capabilit|access mode/i,
+  Capacity: /\bcapacity/i,
   ID: /volume id/i,
   Name: /volume name|validation: name/i,
 })
@@ -81,7 +94,7 @@ function placed(draft, error) {
 }
 
 /**
- * @param {Volume[]} volumes @param {string[]} warnings @param {Draft | undefined} draft The form, unless a file has
+ * @param {Volume[]} volumes @param {DiskWarning[]} warnings @param {Draft | undefined} draft The form, unless a file has
  *   several volumes.
  * @param {() => void} done
  */
@@ -89,7 +102,8 @@ export function askToRegister(volumes, warnings, draft, done) {
   confirm({
     title: `Register ${draft ? volumes[0].ID : counted(volumes.length, 'volume')}?`,
     consequence: [
-      ...warnings.map((text) => text && h('b', {}, text)),
+      ...warnings.map((warning) => warning.text && h('b', {}, warningText(warning))),
+      `Namespace: ${[...new Set(volumes.map((volume) => placeOf(volume).Namespace))].join(', ')}.`,
       'What is registered can be claimed and mounted. No disk is made or changed.',
     ],
     does: 'Register now',
@@ -120,14 +134,15 @@ async function taken(volumes) {
 /** @param {Draft} draft @param {() => void} done */
 export function askToChange(draft, done) {
   const place = placeOf(draft.volume())
-  const edited = draft.edited()
+  const edited = [...new Set([...draft.edited(), ...(draft.dropsSecrets ? ['Secrets'] : [])])]
+  const secrets = draft.text('Secrets').trim() ? 'The new secrets replace all present ones.' : 'Its secrets are removed.'
   confirm({
     title: `Change ${place.ID}?`,
     consequence: [
       edited.length
-        ? `You have changed: ${inWords(edited)}. Later mounts use the new values.`
+        ? `You have changed: ${inWords(edited)}.`
         : 'You have changed nothing.',
-      edited.includes('Secrets') ? 'The new secrets replace all present ones.' : 'Its secrets stay.',
+      edited.includes('Secrets') ? secrets : 'Its secrets stay.',
       'No disk is made or changed.',
     ],
     does: 'Change now',
@@ -136,7 +151,7 @@ export function askToChange(draft, done) {
     act: async (_, write) => {
       // The body is a single volume, which is the form that even a server with strict_register takes for a change.
       const send = () => {
-        const query = { namespace: place.Namespace, keep_secrets: true, cas: draft.registered?.ModifyIndex }
+        const query = { namespace: place.Namespace, keep_secrets: !draft.dropsSecrets, empty_removes: true, cas: draft.registered?.ModifyIndex }
         return attempt(write(`volume/csi/${segment(place.ID)}`, { method: 'PUT', query, body: draft.volume() }))
       }
       let { error } = await send()
@@ -165,7 +180,7 @@ async function catchUp(draft) {
   const [changed, edited] = [differences(before, now), draft.edited()]
   draft.rebase(now)
   // A claim moves the index too. No read shows whether it was a claim or a change of the secrets.
-  if (!changed.length && !edited.includes('Secrets')) return
+  if (!changed.length && !draft.dropsSecrets && !edited.includes('Secrets') && !edited.includes('MountFlags')) return
   const both = edited.filter((name) => textOf(before, name) !== textOf(now, name))
   throw new Error(
     `Somebody has just changed ${changed.length ? inWords(changed) : 'or claimed this volume'}. ` +

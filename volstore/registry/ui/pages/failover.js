@@ -65,8 +65,8 @@ function draw({ pause, deletes, fences, devices, denied }, at) {
       ? section('Fence devices', h('ul', { class: 'claims calls' }, rows.map(device)), links)
       : nothing(
           'No fence devices',
-          'Without one, a dead host keeps its volumes until you fence it, unless they are replicated. Set one with ',
-          h('code', {}, 'volstore node fence-device set'),
+          'Without one, a dead host keeps its volumes until you fence it, unless they are replicated. To set a device, see ',
+          h('code', {}, 'volstore node fence-device set --help'),
           '.',
         ),
   ]

@@ -38,7 +38,7 @@ export async function create({ namespace = 'default', volumeClass, snapshot }) {
   const classes = all.filter((row) => !snapshot || row.PluginID === snapshot.PluginID)
   if (!classes.length) {
     const lacks = snapshot ? `There is no class for plugin ${snapshot.PluginID}.` : 'There is no class yet.'
-    return tell(title, [lacks, ' An operator adds one with ', h('code', {}, 'volstore class apply FILE'), '.'])
+    return tell(title, [lacks, ' To add a class, see ', h('code', {}, 'volstore class apply --help'), '.'])
   }
   /** @type {string[]} */
   const names = namespaces.value?.map((/** @type {{Name: string}} */ row) => row.Name) ?? [namespace]

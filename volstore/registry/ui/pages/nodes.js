@@ -108,7 +108,7 @@ export const nodes = listing({
       cell: (node) => [node.Datacenter, node.NodePool !== 'default' && h('small', {}, `pool ${node.NodePool}`)],
     },
   ],
-  empty: ['No nodes yet', 'Start ', h('code', {}, 'volstore node run'), ' on each machine that mounts volumes.'],
+  empty: ['No nodes yet', 'Each machine that mounts volumes is a node: see ', h('code', {}, 'volstore setup node --help'), '.'],
 })
 
 /** @type {import('../showing.js').Page} */

@@ -56,9 +56,9 @@ export const plugins = listing({
   ],
   empty: [
     'No plugins yet',
-    'They come with the nodes that run them: ',
-    h('code', {}, 'volstore node run --plugin=NAME=SOCKET'),
-    ' on each node.',
+    'A plugin comes with the nodes that run it. To list its volumes without any node, see ',
+    h('code', {}, 'volstore plugin register --help'),
+    '.',
   ],
 })
 

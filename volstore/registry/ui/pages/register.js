@@ -4,16 +4,17 @@
  */
 
 import { to, volumeAddress } from '../address.js'
-import { ask, attempt, get, session } from '../api.js'
+import { ask, attempt, get, segment, session } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { action } from '../parts/action.js'
 import { brokenPart, head } from '../parts/pieces.js'
 import { lifecycleDenial } from '../rights.js'
 import { draw as redraw, show } from '../showing.js'
-import { ACCESS_MODES, counted, modeInWords } from '../words.js'
-import { Draft, identityFaults, MAPS } from './draft.js'
-import { askToChange, askToRegister, changeLink, LABELS, read, sharedDisks } from './draft_actions.js'
+import { counted } from '../words.js'
+import { Draft, identityFaults, MAPS, modesOf, REDACTED, textOfModes } from './draft.js'
+import { askToChange, askToRegister, changeLink, diskWarnings, LABELS, read, warningText } from './draft_actions.js'
+import { modeChoices } from './mode_choices.js'
 
 /** @typedef {import('../answers.js').PluginItem} PluginItem */
 /** @typedef {import('../address.js').Address} Address */
@@ -25,8 +26,8 @@ import { askToChange, askToRegister, changeLink, LABELS, read, sharedDisks } fro
  *   warnings: string[], many: Volume[]}} Form
  *   `of`: the session and the volume that it belongs to. `source`: the file's text. `problem` and `warnings` are the
  *   server's words about the text `parsed`, and `many` are its volumes if it has several.
- * @typedef {{form: Form, plugins: Part<PluginItem[]>, namespaces: Part<{Name: string}[]>, denied: string,
- *   taken: (Volume | undefined)[], shared: string[]}} Data
+ * @typedef {{form: Form, plugins: Part<PluginItem[]>, namespaces: Part<{Name: string}[]>, denied: string, isMadeHere: boolean,
+ *   taken: (Volume | undefined)[], shared: import('./draft_actions.js').DiskWarning[]}} Data
  *   For each volume to register, `taken` has the registered volume with its ID, and `shared` a warning about its disk.
  */
 
@@ -41,8 +42,11 @@ const forms = new Map()
 // A change begins with the volume as it is now, not as it was at the last visit.
 addEventListener('hashchange', () => forms.delete('change'))
 
-/** The volumes that the form would send. @param {Form} form */
-const volumesOf = ({ many, draft }) => (many.length ? many : [draft.volume()])
+/** The volumes that the form would send. Those that name no namespace get the chosen one. @param {Form} form */
+const volumesOf = ({ many, draft }) =>
+  many.length
+    ? many.map((volume) => /** @type {Volume} */ ({ ...volume, Namespace: volume.Namespace || draft.text('Namespace') }))
+    : [draft.volume()]
 
 /** @param {Address} at @param {AbortSignal} signal @returns {Promise<Data>} */
 async function load({ path: [, namespace, id] }, signal) {
@@ -54,16 +58,17 @@ async function load({ path: [, namespace, id] }, signal) {
     forms.set(kind, form)
   }
   const fresh = id ? [] : volumesOf(form)
-  const [plugins, namespaces, denials, taken, shared] = await Promise.all([
+  const [plugins, namespaces, denials, taken, shared, disk] = await Promise.all([
     attempt(get('plugins', { type: 'csi' }, signal)),
     attempt(get('namespaces', {}, signal)),
     Promise.all(volumesOf(form).map((volume) => lifecycleDenial(volume.Namespace || 'default'))),
     Promise.all(
       fresh.map(async (one) => (identityFaults(one).ID ? undefined : (await attempt(read(one, signal))).value)),
     ),
-    sharedDisks(fresh, signal),
+    diskWarnings(fresh, signal),
+    id ? attempt(get(`volume/csi/${segment(id)}/disk`, { namespace }, signal)) : undefined,
   ])
-  return { form, plugins, namespaces, denied: denials.find(Boolean) ?? '', taken, shared }
+  return { form, plugins, namespaces, denied: denials.find(Boolean) ?? '', isMadeHere: Boolean(disk?.value?.CSIName), taken, shared }
 }
 
 /** @param {Data} data @param {Address} at */
@@ -80,8 +85,8 @@ function draw(data, { path: [, namespace = '', id] }) {
     head(
       id ? `Change ${id}` : 'Register a volume',
       id
-        ? 'Names, IDs and parameters stay what they are. To correct those, deregister the volume and register its disk again.'
-        : 'The disk must exist at its provider. This makes it known here, so that it can be mounted.',
+        ? 'Its plugin and its disk never change. For another ID, deregister the volume, and restore it from the bin under that ID, which keeps all its settings and secrets.'
+        : 'The disk must exist at its provider. This makes it known here, so that it can be claimed.',
     ),
     brokenPart([data.plugins, data.namespaces]),
     denied && h('p', { class: 'hint' }, icon('warn'), denied),
@@ -91,7 +96,8 @@ function draw(data, { path: [, namespace = '', id] }) {
       h(
         'form',
         { class: 'card form', onkeydown: enter },
-        count ? several(data) : fields(data),
+        fields(data),
+        count > 0 && several(data),
         h(
           'div',
           { class: 'buttons' },
@@ -121,7 +127,8 @@ function obstacle(data) {
   if (data.denied) return data.denied
   if (source !== parsed) return 'The file is still being read.'
   if (problem) return 'The file has an error. Correct the file, or empty its field to use the form alone.'
-  return many.some((volume, place) => faultOf(volume, data.taken[place])) ? 'A volume of the file has an error.' : ''
+  const isFaulty = many.length && volumesOf(data.form).some((volume, place) => faultOf(volume, data.taken[place]))
+  return isFaulty ? 'A volume of the file has an error.' : ''
 }
 
 /** `taken` may be of an earlier text. @param {Volume} volume @param {Volume | undefined} taken @returns {Child} */
@@ -151,28 +158,28 @@ async function submit(data) {
   }
   if (draft.registered) return askToChange(draft, () => forms.delete('change'))
   const volumes = volumesOf(form)
-  const warnings = await sharedDisks(volumes)
+  const warnings = await diskWarnings(volumes)
   if (document.querySelector('dialog[open]')) return // A second press has come while the disks were looked up.
   askToRegister(volumes, warnings, many.length ? undefined : draft, () => forms.delete('register'))
 }
 
 /** @param {Data} data */
-const several = ({ form: { many }, taken, shared }) => [
+const several = ({ form, taken, shared }) => [
   h(
     'p',
     {},
-    `${counted(many.length, 'volume')}, registered together or not at all. Empty the file to use the form again.`,
+    `${counted(form.many.length, 'volume')}, registered together or not at all. Empty the file to use the form again.`,
   ),
   h(
     'ul',
     { class: 'named' },
-    many.map((volume, place) =>
+    volumesOf(form).map((volume, place) =>
       h(
         'li',
         {},
         h('code', {}, volume.ID),
-        h('small', {}, [volume.PluginID, volume.ExternalID].filter(Boolean).join(', ')),
-        remark({}, faultOf(volume, taken[place]), shared[place]),
+        h('small', {}, [`namespace ${volume.Namespace}`, volume.PluginID, volume.ExternalID].filter(Boolean).join(', ')),
+        remark({}, faultOf(volume, taken[place]), warningText(shared[place])),
       ),
     ),
   ),
@@ -187,6 +194,9 @@ function remark(props, fault, warning, hint) {
 
 const valueOf = (/** @type {Event} */ event) => /** @type {HTMLInputElement} */ (event.target).value
 
+const ONLY_UNUSED = ' This can change only while the volume is free.'
+const MOST_LINES = 20
+
 /** The fields on which the rights, the existing volumes and the shared disks depend. */
 const LOOKED_UP = ['ID', 'Namespace', 'ExternalID', 'PluginID']
 
@@ -194,17 +204,20 @@ const LOOKED_UP = ['ID', 'Namespace', 'ExternalID', 'PluginID']
 function fields(data) {
   const { draft, tried } = data.form
   const faults = faultsOf(data)
-  const modes = [
-    choice(
-      'AccessMode',
-      ACCESS_MODES.map((mode) => [mode, modeInWords(mode)]),
-    ),
-    choice('AttachmentMode', [
-      ['file-system', 'a file system'],
-      ['block-device', 'a block device'],
+  const namespaces = (data.namespaces.value ?? []).map(({ Name: name }) => [name, name])
+  if (data.form.many.length) return choice('Namespace', namespaces, 'For the volumes that name no namespace.')
+  const name = field('input', 'Name', {}, `For people; any text.${draft.registered ? ONLY_UNUSED : ''}`)
+  const size = field('input', 'Capacity', {}, 'Like 10GiB. This only notes the size, and changes no disk.')
+  const settings = [
+    modes(),
+    MAPS.map(map),
+    field('input', 'FSType', {}, `Like ext4.${draft.registered ? ONLY_UNUSED : ''}`),
+    lines('MountFlags', [
+      'A line for each.',
+      draft.text('MountFlags').includes(REDACTED) && ` ${REDACTED} keeps the present flags, which are never shown.`,
     ]),
   ]
-  if (draft.registered) return h('div', { class: 'fields' }, modes, ['Meta', 'Secrets', 'Context'].map(map))
+  if (draft.registered) return h('div', { class: 'fields' }, name, !data.isMadeHere && size, settings)
   const plugins = (data.plugins.value ?? []).map((row) => [
     row.ID,
     `${row.ID}, healthy on ${row.NodesHealthy} of ${counted(row.NodesExpected, 'node')}`,
@@ -213,21 +226,39 @@ function fields(data) {
     'div',
     { class: 'fields' },
     field('input', 'ID', { required: true }),
-    field('input', 'Name', {}, 'For people; any text.'),
-    choice(
-      'Namespace',
-      (data.namespaces.value ?? []).map(({ Name: name }) => [name, name]),
-    ),
+    name,
+    choice('Namespace', namespaces),
     field(
       'input',
       'ExternalID',
       { required: true },
       'How its provider knows the disk, like vol-0a1b2c3d. It can never change.',
     ),
-    choice('PluginID', [['', 'Choose one'], ...plugins], ' (no node reports it)'),
-    modes,
-    MAPS.map(map),
+    choice('PluginID', [['', 'Choose one'], ...plugins], '', ' (not known here)'),
+    size,
+    settings,
   )
+
+  /** @param {string} name @param {Child} hint */
+  function lines(name, hint) {
+    return field('textarea', name, { rows: Math.min(draft.text(name).split('\n').length + 1, MOST_LINES) }, hint)
+  }
+
+  function modes() {
+    const fault = faults.Modes && remark({ id: 'Modes-said' }, faults.Modes, '')
+    return modeChoices(modesOf(draft.text('Modes')), fault, (chosen) => {
+      draft.type('Modes', textOfModes(chosen))
+      redraw()
+    })
+  }
+
+  function secretsRemoval() {
+    const onchange = () => (draft.dropsSecrets = !draft.dropsSecrets)
+    const label = draft.registered ? 'Remove its secrets' : 'Drop the secrets that the bin has for this disk'
+    const box = h('input', { type: 'checkbox', checked: draft.dropsSecrets, onchange })
+    const isOffered = draft.registered || data.shared[0]?.kept || draft.dropsSecrets
+    return isOffered && h('label', { class: 'option', key: 'drop' }, box, label)
+  }
 
   /** @param {string} name */
   function map(name) {
@@ -235,26 +266,28 @@ function fields(data) {
       ? 'They are never shown. Leave this empty to keep them; new ones replace all.'
       : 'Only who mounts the volume gets them.'
     const unshown = draft.unshown(name).map(([key]) => key)
-    return field('textarea', name, { rows: 2 }, [
+    const area = lines(name, [
       'A line for each: name=value. ',
       name === 'Secrets' && secrets,
+      name === 'Parameters' && draft.registered && (data.isMadeHere ? 'Its disk was made with these, so they stay.' : ONLY_UNUSED),
       unshown.length > 0 && ` These don’t fit on a line, and stay as they are: ${unshown.join(', ')}.`,
     ])
+    return [area, name === 'Secrets' && secretsRemoval()]
   }
 
-  /** @param {string} name @param {string[][]} options @param {string} [unknown] Follows a value that is no option. */
-  function choice(name, options, unknown = '') {
+  /** @param {string} name @param {string[][]} options `unknown` follows a value that is no option. */
+  function choice(name, options, hint = '', unknown = '') {
     const value = draft.text(name)
     const all = options.some(([option]) => option === value) ? options : [[value, value + unknown], ...options]
     const items = all.map(([option, text]) => h('option', { value: option, key: option }, text))
-    return field('select', name, {}, '', items)
+    return field('select', name, {}, hint, items)
   }
 
   /** @param {string} tag @param {string} name @param {object} props @param {Child} [hint] @param {Child} [content] */
   function field(tag, name, props, hint, content) {
     const value = draft.text(name)
-    const fault = (tried || value) && faults[name]
-    const said = remark({ id: `${name}-said` }, fault, name === 'ExternalID' && data.shared[0], hint)
+    const fault = (tried || value || draft.registered) && faults[name]
+    const said = remark({ id: `${name}-said` }, fault, name === 'ExternalID' && warningText(data.shared[0]), hint)
     const oninput = (/** @type {Event} */ event) => {
       draft.type(name, valueOf(event))
       if (LOOKED_UP.includes(name)) show()
@@ -320,7 +353,7 @@ function fromFile(form) {
 async function parse(form, source) {
   form.source = source
   redraw()
-  const request = { method: 'POST', body: { Source: source } }
+  const request = { method: 'POST', query: { namespace: form.draft.text('Namespace') }, body: { Source: source } }
   const { value, error } = source.trim() ? await attempt(ask('volumes/parse', request)) : {}
   if (form.source !== source) return
   /** @type {Volume[]} */

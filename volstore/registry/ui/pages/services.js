@@ -135,8 +135,8 @@ export const services = listing({
   fades: true,
   empty: [
     'No services yet',
-    'Start the same ',
-    h('code', {}, 'volstore run'),
-    ' on two hosts. One host runs the command with the volume, and the other waits to take over.',
+    'Install the same service on two hosts. One host runs it with the volume, and the other waits to take over: see ',
+    h('code', {}, 'volstore service install --help'),
+    '.',
   ],
 })

@@ -1,7 +1,7 @@
 /** The page of one volume: its state, its users, its snapshots, its history and its settings. */
 
 import { to } from '../address.js'
-import { attempt, get, Refused, segment, serverAddress } from '../api.js'
+import { attempt, get, Refused, segment } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { action } from '../parts/action.js'
@@ -19,9 +19,9 @@ import {
   settings,
   stateOf,
 } from '../parts/pieces.js'
+import { learnAuthority } from '../parts/connecting.js'
 import { firstRows, showAll } from '../parts/listing.js'
 import { belowDeadNodes, problemList } from '../parts/problems.js'
-import { forShell, snippet, snippets } from '../parts/snippets.js'
 import { paged } from '../parts/table.js'
 import { ago } from '../parts/time_ago.js'
 import { timeline } from '../parts/timeline.js'
@@ -31,12 +31,14 @@ import { allocationsOf, bytes, capital, modeInWords, requestedSize, short, users
 import { backUpAction, backupsCard, loadBackups } from './backups.js'
 import { keptCard, loadKept } from './bin.js'
 import { copiesCard, loadCopies } from './copies.js'
+import { copyAs } from './copy_as.js'
 import { failoverCard, loadFailover } from './failover.js'
 import { INCONSISTENT } from './lifecycle_actions.js'
 import { fence, mountState } from './nodes.js'
 import { isOpen, operationList, pending } from './operations.js'
 import { loadSnapshots, snapshotsCard } from './snapshots.js'
 import { claimActions, LIFECYCLE, MOUNT, volumeActions, WRITE } from './volume_actions.js'
+import { loadWayBack, wayBackCard } from './way_back.js'
 
 /** @typedef {import('../answers.js').AttachedVolumeView} Volume */
 /** @typedef {import('../answers.js').ClaimView} Claim */
@@ -55,6 +57,7 @@ export const volume = { title: ({ path }) => path[2] ?? 'Volume', load, draw, fa
  *   operations: VolumeOperation[], disk?: import('../answers.js').DiskView, usage?: import('../answers.js').VolumeUsageView,
  *   snapshots: import('./snapshots.js').OfVolume, failover: import('./failover.js').OfVolume,
  *   backups: import('./backups.js').OfVolume, own?: import('../answers.js').FactsView, kept: import('./bin.js').Row[],
+ *   wayBack?: import('./way_back.js').WayBack,
  *   overview?: import('../answers.js').VolumeOverviewView, replicated?: import('../answers.js').CopiesView}} Data
  *   `gone`: the text for a volume that isn't there any more, and has a history. `steps`: by allocation, how far its
  *   node is with mounting or unmounting. `calls`: its attaches and detaches. `operations`: the newest first. */
@@ -88,6 +91,7 @@ async function load(at, signal) {
       attempt(get(`${path}/overview`, { namespace }, signal)),
       denials([WRITE, MOUNT], namespace),
       lifecycleDenial(namespace),
+      learnAuthority(signal),
     ])
   const [changes, operations, backups] = [history.value?.rows ?? [], operated.value ?? [], await saved]
   const gone = volume.error instanceof Refused && volume.error.status === 404
@@ -109,6 +113,7 @@ async function load(at, signal) {
     failover,
     own: own.value,
     kept,
+    wayBack: gone && !kept.length ? await loadWayBack(changes[0], signal) : undefined,
     overview: overview.value,
     replicated: await replicated,
     denied: { ...denied, [LIFECYCLE]: why },
@@ -164,7 +169,8 @@ function draw(data, at) {
       up,
       head(at.path[2], stateOf(absence(data))),
       running,
-      keptCard(data.kept) || wayBack(data, at),
+      keptCard(data.kept),
+      data.wayBack && wayBackCard(data.wayBack),
       copies,
       saved,
       history,
@@ -220,7 +226,7 @@ function draw(data, at) {
         volume.Meta && section('Labels', h('p', { class: 'labels' }, labels(volume.Meta))),
         settings('Parameters', volume.Parameters),
         settings('Context', volume.Context),
-        snippets(volume),
+        copyAs(volume),
       ),
     ),
   ]
@@ -248,26 +254,11 @@ function deadHosts({ volume, problems, overview, steps, replicated }) {
 const fenceFirst = (name) =>
   `The node agent of ${name} is silent, and its host keeps the volume. Bring that node agent back, or fence the host.`
 
-/**
- * The bin lacks a volume that an older release has deregistered, or whose disk has another ID too.
- * @param {Data} data @param {Address} at
- */
-function wayBack({ changes }, { path: [, namespace = '', id = ''] }) {
-  const options = `--address=${forShell(serverAddress())} --namespace=${forShell(namespace)}`
-  return (
-    changes[0]?.Summary === 'deregistered' &&
-    section(
-      'Not in the bin',
-      h('p', { class: 'lead' }, 'This command registers the volume again, as long as the servers’ log still has it.'),
-      snippet('Restore', `volstore volume restore ${options} -- ${forShell(id)}`, true),
-    )
-  )
-}
-
 /** Why the volume doesn't exist: it is still being created, or it was removed. @param {Data} data @returns {State} */
-function absence({ operations, gone, kept }) {
+function absence({ operations, gone, kept, wayBack }) {
   const last = operations.find((operation) => DECIDING.includes(operation.Kind))
   if (kept.length && !(last && isOpen(last))) return { tone: 'idle', word: 'Not registered', why: 'it can be restored' }
+  if (wayBack && !(last && isOpen(last))) return { tone: 'idle', word: 'Not registered' }
   if (last?.Kind === 'delete' && last.State === 'done') return { tone: 'idle', word: 'Deleted', why: 'with its disk' }
   if (!last || last.Kind === 'delete') return { tone: 'bad', word: 'Gone', why: gone }
   if (isOpen(last)) return { tone: 'wait', word: 'Being created' }

@@ -55,6 +55,9 @@ let silent = false
 /** Whether a session may see the members. A denial holds until `until`. */
 let sight = { session: -1, allowed: false, until: 0 }
 
+/** The URL of each member. */
+export const memberAddresses = () => [...members.values()].map((host) => `${location.protocol}//${host}`)
+
 /** The newest known index of the state. */
 export const lastIndex = () => index
 

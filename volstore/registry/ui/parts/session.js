@@ -239,7 +239,7 @@ export function signInPage() {
     h('label', { class: 'check' }, h('input', { type: 'checkbox', name: 'keep' }), 'Keep it until this tab is closed'),
     h('button', { class: 'main', 'aria-disabled': checking && 'true' }, checking ? 'Signing in…' : 'Sign in'),
     ...providers(fail),
-    h('p', { class: 'hint' }, 'No token yet? ', h('code', {}, 'volstore acl bootstrap'), ' makes the first one.'),
+    h('p', { class: 'hint' }, 'No token? On a server, ', h('code', {}, 'volstore ui --show'), ' prints a link that signs you in.'),
   )
 }
 
