@@ -17,16 +17,6 @@ const AGAIN = 1000
 /** Milliseconds between two requests. */
 const REFUSED = 30_000
 /** The same after a refusal: the token may get the right later. */
-const OF_VOLUMES = ['CSIVolume', 'VolumeOperation', 'VolumeSnapshot', 'SnapshotSchedule', 'Standby']
-const OF_CLUSTER = ['Allocation', 'CSIPlugin', 'Node', 'Fence', 'FenceDevice', 'Namespace']
-const TOPICS = [
-  ['*'],
-  [...OF_VOLUMES, 'VolumeBackup', 'KeptVolume', 'VolumeFacts', ...OF_CLUSTER],
-  [...OF_VOLUMES, 'Allocation'],
-  OF_VOLUMES,
-  ['CSIVolume'],
-]
-/** Requested in this order until one is allowed; the first needs a management token. */
 
 /** By token: each sees other events. @type {Map<string, Stream>} */
 const streams = new Map()
@@ -73,7 +63,6 @@ function leave(port, token) {
 
 /** @param {Stream} stream @param {AbortSignal} signal */
 async function follow(stream, signal) {
-  let topics = 0
   let seen = '0'
   while (!signal.aborted) {
     let pause = AGAIN
@@ -82,7 +71,7 @@ async function follow(stream, signal) {
       const blocks = index === undefined
       const path = blocks
         ? `volumes?type=csi&per_page=1&index=${seen}`
-        : `event/stream?index=${index + 1}&topic=${TOPICS[topics].join('&topic=')}`
+        : `event/stream?index=${index + 1}&all_allowed=true`
       const headers = stream.token ? { 'X-Nomad-Token': stream.token } : undefined
       const response = await fetch(`${stream.base}${path}&namespace=*`, {
         headers,
@@ -95,12 +84,7 @@ async function follow(stream, signal) {
         const isPlain = response.headers.get('Content-Type')?.startsWith('text/plain') // A proxy sends HTML.
         const text = (isPlain && (await response.text())) || `The server answered ${response.status}.`
         // A server that has just started may not know the token yet, which says nothing about the token's rights.
-        const isDenied = response.status === 403 && text !== 'ACL token not found'
-        if (isDenied && !blocks && topics < TOPICS.length - 1) {
-          topics += 1
-          continue
-        }
-        if (isDenied) pause = REFUSED
+        if (response.status === 403 && text !== 'ACL token not found') pause = REFUSED
         throw new Error(text)
       }
       if (blocks) {
@@ -161,7 +145,13 @@ function eventsOf(stream, line) {
   const all = line.Events ?? []
   // An operation that is queued and begun by the same change never waited.
   const last = new Map(all.filter((event) => event.Topic === 'VolumeOperation').map((event) => [event.Key, event]))
-  const shown = all.filter((event) => event.Topic !== 'VolumeOperation' || last.get(event.Key) === event)
+  // A volume's own event says what has become of its facts.
+  const changed = new Set(all.filter((event) => event.Topic === 'CSIVolume').map((one) => `${one.Namespace}/${one.Key}`))
+  const shown = all.filter((event) =>
+    event.Topic === 'VolumeOperation'
+      ? last.get(event.Key) === event
+      : event.Topic !== 'VolumeFacts' || !changed.has(event.Key),
+  )
   return shown.map(({ Payload, FilterKeys: _, ...event }) => ({
     ...event,
     about: about(Payload),

@@ -26,7 +26,6 @@ from volstore.registry.api.search.catalog import (
     VolumeCatalog,
     in_blocks,
     labels_of,
-    searched_text,
 )
 from volstore.registry.api.search.overview import (
     OverviewView,
@@ -37,6 +36,7 @@ from volstore.registry.api.search.overview import (
     usage_of,
     why_stuck,
 )
+from volstore.registry.api.search.terms import SEARCH, Terms
 from volstore.registry.api.volumes.lists import Page, rows_of_one_moment
 from volstore.registry.core.nodes.rows import Plugin, shows_controller
 from volstore.registry.core.state import State
@@ -80,15 +80,14 @@ SAFETY: dict[str, Callable[[State, Volume], bool]] = {
 
 
 class Wanted(Struct, frozen=True):
-    """What a search asks for. A volume matches if it has all `words` in its ID, name, external ID or labels, and all
-    bits of `states`."""
+    """What a search asks for. A volume matches if it has all `terms`, and all bits of `states`."""
 
     query: VolumeQuery
     allocation_id: str = ""
     plugin: str = ""
     external_id: str = ""
     label: str = ""
-    words: tuple[str, ...] = ()
+    terms: Terms = Terms()
     states: int = 0
     access_mode: str = ""
     class_name: str = ""
@@ -155,7 +154,7 @@ async def matching(
         first, last = block.rows[0].namespace, block.rows[-1].namespace
         if namespaces is not None and first == last and first not in namespaces:
             continue
-        hits, column, taken = _hits(block, wanted.words), block.column(_traits), set()
+        hits, column, taken = wanted.terms.hits(block), block.column(_traits), set()
         if wanted.label:
             hits = [hit and wanted.label in labels for hit, labels in zip(hits, block.column(labels_of), strict=True)]
         if passes is not None:
@@ -168,19 +167,6 @@ async def matching(
         if taken and best.may_gain_from(block):
             best.add(block, [hit and traits in taken for hit, traits in zip(hits, column, strict=True)])
     return best.page(), counts
-
-
-def _hits(block: Block, words: tuple[str, ...]) -> list[bool]:
-    """Tell for each row of the block whether it has all the words."""
-    if not words:
-        return [True] * len(block.rows)
-    texts, (first, *others) = block.column(searched_text), words
-    hits = [first in text for text in texts]
-    for word in others:
-        if not any(hits):
-            break
-        hits = [hit and word in text for hit, text in zip(hits, texts, strict=True)]
-    return hits
 
 
 class _Best:
@@ -222,7 +208,6 @@ LARGEST_PAGE = 500
 """An answer has at most so many volumes."""
 DEEPEST = 10_000
 """A page may begin at most at this position, because each answer has to sort all volumes before its page."""
-LONGEST_SEARCH = 256
 MOST_NODES = 20
 """At most so many nodes are shown for a volume, because thousands may share it."""
 
@@ -424,10 +409,7 @@ def _found(
 
 def _find(call: http.Call) -> FindVolumes:
     query = call.query
-    search, size, offset = query.text("search"), query.per_page or 50, query.offset
-    if len(search) > LONGEST_SEARCH:
-        raise ApiError(400, f"validation: search has {len(search)} characters; {LONGEST_SEARCH} are taken")
-    words = tuple(dict.fromkeys(search.lower().split()))
+    terms, size, offset = Terms.of(query.text(SEARCH.name)), query.per_page or 50, query.offset
     if query.text("external_id") and not query.text("plugin"):
         raise ApiError(400, "validation: external_id needs plugin too, because each plugin names its own disks")
     if size > LARGEST_PAGE:
@@ -456,7 +438,7 @@ def _find(call: http.Call) -> FindVolumes:
             plugin=query.text("plugin"),
             external_id=query.text("external_id"),
             label=query.text("label"),
-            words=words,
+            terms=terms,
             states=_states(query),
             access_mode=query.text("access_mode"),
             class_name=query.text("class"),
@@ -490,7 +472,7 @@ FIND = http.Read(
     answer=FoundVolumesView,
     parameters=(
         http.NAMESPACE,
-        http.Parameter("search", "Only volumes with all these words in ID, name, external ID or labels, in any case."),
+        SEARCH,
         http.Parameter("label", "Only volumes with exactly this label, written as NAME=VALUE."),
         http.Parameter(
             "state", "Only volumes in all of these states: in-use, free, releasing, unschedulable; with commas."

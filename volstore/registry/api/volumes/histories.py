@@ -55,6 +55,18 @@ def own_changes(state: State, key: Key) -> list[Change]:
     return sorted(own, key=_by_index)
 
 
+def first_after_gap(state: State, key: Key) -> int:
+    """Return the index of the volume's first change after those that may have been dropped, or 0 if none is missing."""
+    table = state.recorder.table
+    if key not in table or (first := next(iter(table.changes(key)), None)) is None:
+        return 0
+    dropped = table.forgotten(key)
+    if first.came and dropped == table.forgotten(BEGINNING):
+        return 0  # Only the histories of other volumes have been dropped.
+    registers = [change.index for change in own_changes(state, key) if change.came and change.index < first.index]
+    return first.index if dropped > max(registers, default=0) else 0
+
+
 class AllChanges:
     """Reads the changes of all volumes, index by index. The state may change between two calls."""
 

@@ -6,7 +6,7 @@ import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { connecting, learnAuthority } from '../parts/connecting.js'
 import { brokenPart, failure, head, linkButton, nothing, section, stateOf } from '../parts/pieces.js'
-import { access } from '../parts/session.js'
+import { access, signInFirst } from '../parts/session.js'
 import { snippet } from '../parts/snippets.js'
 import { local } from '../parts/time_ago.js'
 import { adjust } from '../showing.js'
@@ -47,11 +47,12 @@ async function load({ query }, signal) {
     attempt(get('acl/policies', {}, signal)),
     attempt(get('acl/roles', {}, signal)),
     attempt(ask('acl/tokens', { query: { per_page: MOST, next_token: query.from }, signal })),
-    attempt(get('acl/why', { capability, namespace, accessor }, signal)),
+    attempt(get('acl/why', { capability, namespace: namespace.trim(), accessor }, signal)),
     policy ? attempt(get(`acl/policy/${segment(policy)}`, {}, signal)) : {},
     learnAuthority(signal),
   ])
   if (why.error instanceof Refused && why.error.status === 403 && policies.error) throw why.error
+  if (!policies.value?.length) signInFirst()
   return { policies, roles, tokens, why, opened, asked: query }
 }
 
@@ -191,7 +192,11 @@ const verdict = ({ Allowed: allowed, Reason: reason, Rules: rules, Besides: besi
 
 /** @param {string} title @param {Named[]} rows @param {(listed: Named) => import('../dom.js').Child} row */
 const named = (title, rows, row) =>
-  section(title, rows.length ? h('ul', { class: 'named' }, rows.map(row)) : h('p', { class: 'none' }, 'None yet.'))
+  section(title, rows.length ? h('ul', { class: 'named' }, rows.map(row)) : h('p', { class: 'none' }, none(title)))
+
+/** Any other token sees only its own policies and roles. @param {string} title */
+const none = (title) =>
+  access.management ? 'None yet.' : `Your token has no ${title.toLowerCase()}, and only a management token may list the others.`
 
 /** A name that opens its rules. @param {Named} row @param {Address} at @param {Data['opened']} opened */
 function policy({ Name: name, Description: about }, { query }, { value, error }) {

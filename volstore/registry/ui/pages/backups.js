@@ -72,7 +72,7 @@ async function create(backup) {
     does: 'Create',
     danger: false,
     about: ABSENT,
-    act: (chosen, write) => underNewName('id', restore(write, backup, chosen.id.trim(), { Class: chosen.class })),
+    act: (chosen, write) => underNewName('id', restore(write, backup, chosen.id, { Class: chosen.class })),
   })
 }
 

@@ -47,8 +47,8 @@ const restore = (row) =>
     danger: false,
     about: OWN,
     act: async ({ id }, write) => {
-      await send(write, row, 'restore', 'PUT', { new_id: id.trim() })
-      location.hash = volumeAddress({ Namespace: row.Namespace, ID: id.trim() })
+      await send(write, row, 'restore', 'PUT', { new_id: id })
+      location.hash = volumeAddress({ Namespace: row.Namespace, ID: id })
     },
   })
 

@@ -82,7 +82,7 @@ const snapshot = (selection) =>
     about: OWN,
     act: async ({ ending }) =>
       void report('Snapshots', selection, (write, volume) =>
-        beginSnapshot(write, volume, snapshotName(volume, ending.trim())),
+        beginSnapshot(write, volume, snapshotName(volume, ending)),
       ),
   })
 

@@ -125,7 +125,7 @@ export function editClass(shown) {
         const changes = overtaken.map(({ label, value }) => `“${label}” to ${value ? `“${value}”` : 'nothing'}`)
         throw new Error(`Somebody has just set ${changes.join(', and ')}. Save again to replace that with your value.`)
       }
-      for (const field of edited) inField(field.name, () => field.set(row, chosen[field.name].trim()))
+      for (const field of edited) inField(field.name, () => field.set(row, chosen[field.name]))
       if (!row.SnapshotSchedule?.Every && !row.SnapshotSchedule?.Keep) row.SnapshotSchedule = null
       await write(path, { method: 'PUT', query: { cas: row.ModifyIndex }, body: row })
     },

@@ -101,7 +101,7 @@ const replace = (volume, copy) =>
     does: 'Replace it',
     danger: false,
     about: OWN,
-    act: ({ host }, write) => send(write, volume, 'replace-copy', { Node: copy.NodeID, NewNode: host.trim() }),
+    act: ({ host }, write) => send(write, volume, 'replace-copy', { Node: copy.NodeID, NewNode: host }),
   })
 
 /** @param {Copies} volume @param {Copy} copy */

@@ -1,18 +1,21 @@
 /** What is happening now? */
 
 import { present, to } from '../address.js'
-import { get, Refused, session, signedIn, streamed } from '../api.js'
+import { attempt, get, Refused, session, signedIn, streamed } from '../api.js'
 import { h, madeOf } from '../dom.js'
 import { icon } from '../icons.js'
 import { chip, chips, failure, head, namespaceTag, nothing } from '../parts/pieces.js'
 import { searchField } from '../parts/listing.js'
 import { signedOutBy } from '../parts/session.js'
 import { clock } from '../parts/time_ago.js'
-import { adjust, draw as redraw, show } from '../showing.js'
+import { author, summary } from '../parts/timeline.js'
+import { adjust, draw as redraw, follow, show } from '../showing.js'
 import { counted, scheduleInWords, short } from '../words.js'
 
 /** @typedef {{Topic: string, Type: string, Key: string, Namespace: string, Summary: string, Index: number, Time: string,
- *   number: number, about: Record<string, any>}} Event `about`: some fields of the row; see `stream.js`. */
+ *   number: number, about: Record<string, any>, change?: Change | null}} Event `about`: some fields of the row; see
+ *   `stream.js`. `change`: a volume's event in its history, or null if the history lacks it. */
+/** @typedef {import('../answers.js').ChangeView} Change */
 
 const MOST = 500
 /** Events that are kept on the page. */
@@ -34,6 +37,14 @@ const isRemoval = (event) => event.Type.endsWith('Deleted')
 const DONE_TO = { made: 'created', removed: 'deleted' }
 /** @param {Event} event */
 const doneTo = (event) => DONE_TO[event.Summary] ?? event.Summary
+
+/** A topic whose events say only that an object was made, changed or removed. @param {string} label @param {string} noun */
+const plain = (label, noun, sign = 'access') => ({
+  label,
+  sign,
+  subject: (/** @type {Event} */ event) => ({ name: event.about.Name || short(event.Key) }),
+  words: (/** @type {Event} */ event) => `${noun} ${doneTo(event)}`,
+})
 
 /**
  * `subject`: what a line is about, if not its key. `words`: the rest of the line, if not its summary.
@@ -75,12 +86,12 @@ const TOPICS = {
     },
   },
   VolumeBackup: { label: 'Backups', sign: 'snapshots', subject: ofVolume },
-  BackupTarget: { label: 'Backup targets', sign: 'snapshots', words: (event) => `backup target ${doneTo(event)}` },
+  BackupTarget: plain('Backup targets', 'backup target', 'snapshots'),
   KeptVolume: {
     label: 'Bin',
     sign: 'bin',
     subject: inKey,
-    words: (event) => `its disk is ${isRemoval(event) ? 'no longer kept' : event.Summary}`,
+    words: (event) => `its disk is ${isRemoval(event) ? 'no longer in the bin' : 'in the bin'}`,
   },
   VolumeFacts: {
     label: 'Facts',
@@ -123,13 +134,13 @@ const TOPICS = {
     sign: 'allocations',
     subject: (event) => ({ name: short(event.Key), at: ['allocations', event.Key] }),
   },
-  Namespace: { label: 'Namespaces', sign: 'namespaces', subject: (event) => ({ name: event.Key, at: ['namespaces'] }) },
-  ACLToken: { label: 'Tokens', sign: 'access' },
-  ACLPolicy: { label: 'Policies', sign: 'access' },
-  ACLRole: { label: 'Roles', sign: 'access' },
-  ACLAuthMethod: { label: 'Auth methods', sign: 'access' },
-  ACLBindingRule: { label: 'Binding rules', sign: 'access' },
-  NodePool: { label: 'Node pools', sign: 'nodes' },
+  Namespace: plain('Namespaces', 'namespace', 'namespaces'),
+  ACLToken: plain('Tokens', 'token'),
+  ACLPolicy: plain('Policies', 'policy'),
+  ACLRole: plain('Roles', 'role'),
+  ACLAuthMethod: plain('Auth methods', 'auth method'),
+  ACLBindingRule: plain('Binding rules', 'binding rule'),
+  NodePool: plain('Node pools', 'node pool', 'nodes'),
   Operator: { label: 'Servers', sign: 'overview' },
 }
 
@@ -149,7 +160,7 @@ export const events = { title: 'Events', load, draw }
 
 /** @param {unknown} _ @param {AbortSignal} signal */
 async function load(_, signal) {
-  if (following === session()) return null
+  if (following === session()) return addHistory(signal)
   seen = []
   held = null
   lost = ''
@@ -166,16 +177,33 @@ async function load(_, signal) {
     if (message.events) seen = [...message.events.toReversed(), ...(message.whole ? [] : seen)].slice(0, MOST)
     drawing ||= setTimeout(() => {
       drawing = 0
-      if (location.hash.startsWith('#/events')) redraw()
+      if (location.hash.startsWith('#/events')) follow({ changed: seen.some(lacksHistory), reworded: true })
     }, TOGETHER)
   })
+  return null
+}
+
+/** @param {Event} event */
+const lacksHistory = (event) => event.Topic === 'CSIVolume' && event.change === undefined
+
+/** Give volumes' events their entries in the history, which has the values and the author. @param {AbortSignal} signal */
+async function addHistory(signal) {
+  const waiting = seen.filter(lacksHistory)
+  if (!waiting.length) return null
+  const since = Math.min(...waiting.map((event) => event.Index)) - 1
+  const query = { namespace: '*', since, reverse: true, per_page: 2 * MOST }
+  /** @type {{value?: Change[]}} */
+  const { value = [] } = await attempt(get('volumes/history', query, signal))
+  signal.throwIfAborted()
+  const changes = new Map(value.map((change) => [`${change.Index} ${change.Namespace}/${change.ID}`, change]))
+  for (const event of waiting) event.change = changes.get(`${event.Index} ${event.Namespace}/${event.Key}`) ?? null
   return null
 }
 
 /** @param {null} _ @param {import('../address.js').Address} at */
 function draw(_, { query }) {
   const address = (/** @type {Record<string, string>} */ change) => to(['events'], { ...present().query, ...change })
-  const text = (query.search ?? '').toLowerCase()
+  const text = (query.search ?? '').trim().toLowerCase()
   const shown = (held ?? seen).filter(
     (event) =>
       (!query.topic || event.Topic === query.topic) &&
@@ -193,7 +221,7 @@ function draw(_, { query }) {
         ? `The stream is interrupted: ${lost}`
         : held
           ? 'Paused: new ones wait.'
-          : 'Everything that changes shows here at once, the newest first.',
+          : 'Each change that you may see shows here at once, the newest first.',
       h('button', { type: 'button', onclick: hold }, held ? 'Resume' : 'Pause'),
     ),
     searchField('events', query.search, (search) => adjust(address({ search }))),
@@ -227,15 +255,17 @@ function hold() {
 /** @param {Event} event @returns {Subject & {words: string}} */
 function line(event) {
   const { subject, words } = TOPICS[event.Topic] ?? {}
-  const text = words?.(event) ?? event.Summary
-  return { ...(subject?.(event) ?? { name: short(event.Key ?? '') }), words: text.replace(UUIDS, short) }
+  const text = words?.(event) ?? (event.change ? summary(event.change) + author(event.change) : event.Summary)
+  // A volume's words may have a holder's name or a label, which must stay as it is.
+  const shortened = event.Topic === 'CSIVolume' ? text : text.replace(UUIDS, short)
+  return { ...(subject?.(event) ?? { name: short(event.Key ?? '') }), words: shortened }
 }
 
 /** @param {Event} event */
 function row(event) {
   const { label = event.Topic, sign = 'warn' } = TOPICS[event.Topic] ?? {}
   const { name, at, words } = line(event)
-  return madeOf(h('li', { key: event.number }), [event], () => [
+  return madeOf(h('li', { key: event.number }), [event, event.change], () => [
     h('time', { datetime: event.Time }, event.Time ? clock(new Date(event.Time)) : ''),
     h('span', { class: 'topic', title: label }, icon(sign)),
     h(
@@ -244,7 +274,7 @@ function row(event) {
       at ? h('a', { href: to(at) }, name) : h('b', {}, name),
       TOPICS[event.Topic]?.words ? ': ' : ' ',
       words,
-      event.Namespace && [' ', namespaceTag(event.Namespace)],
+      event.Namespace && event.Topic !== 'Namespace' && [' ', namespaceTag(event.Namespace)],
     ),
     h('small', {}, event.Index),
   ])

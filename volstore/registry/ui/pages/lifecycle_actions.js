@@ -75,8 +75,8 @@ export async function create({ namespace = 'default', volumeClass, snapshot }) {
     danger: false,
     about: { ...ABSENT, SnapshotCreateIndex: snapshot?.CreateIndex },
     act: async (chosen, write) => {
-      const id = chosen.id.trim()
-      const size = chosen.size.trim() ? inField('size', () => parseSize(chosen.size)) : 0
+      const id = chosen.id
+      const size = chosen.size ? inField('size', () => parseSize(chosen.size)) : 0
       const creating = write(`${pathOf(id)}/create`, {
         method: 'PUT',
         query: { namespace: chosen.namespace, detach: true },
@@ -155,7 +155,7 @@ export function takeSnapshot(volume) {
     does: 'Take snapshot',
     danger: false,
     about: sameVolume(volume),
-    act: ({ name }, write) => beginSnapshot(write, volume, name.trim()),
+    act: ({ name }, write) => beginSnapshot(write, volume, name),
   })
 }
 

@@ -1,11 +1,12 @@
 /** How is the registry divided? */
 
-import { to } from '../address.js'
+import { present, to } from '../address.js'
 import { segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm, underNewName } from '../parts/action.js'
 import { ABSENT, same } from '../parts/conditions.js'
 import { listing } from '../parts/listing.js'
+import { signInFirst } from '../parts/session.js'
 import { unlessManagement } from '../rights.js'
 import { counted } from '../words.js'
 
@@ -15,6 +16,10 @@ export const namespaces = listing({
   title: 'Namespaces',
   path: 'namespaces',
   search: ['Name', 'Description'],
+  completed: async (rows) => {
+    if (!rows.length && !present().query.search) signInFirst()
+    return rows
+  },
   key: (/** @type {Namespace} */ namespace) => namespace.Name,
   answer: (rows) => `${counted(rows.length, 'namespace')}. Each has its own volumes and its own rights.`,
   columns: [
@@ -48,7 +53,7 @@ function make() {
     danger: false,
     about: ABSENT,
     act: (chosen, write) =>
-      underNewName('Name', write('namespace', { method: 'PUT', body: { ...chosen, Name: chosen.Name.trim() } })),
+      underNewName('Name', write('namespace', { method: 'PUT', body: chosen })),
   })
 }
 

@@ -33,7 +33,7 @@ const pathOf = (/** @type {Named} */ volume) => `volume/csi/${segment(volume.ID)
  * @param {Record<string, string>} chosen @returns {(write: Write, volume: Named) => Promise<unknown>}
  */
 export function scheduleSetter({ source, every = '', keep = '' }) {
-  const own = { Every: every.trim(), Keep: keep.trim() }
+  const own = { Every: every, Keep: keep }
   if (source === 'own' && !(own.Every && own.Keep)) {
     throw new BadField(own.Every ? 'keep' : 'every', 'Give both times, or choose “No schedule”.')
   }

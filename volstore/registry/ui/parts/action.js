@@ -11,8 +11,8 @@
  *   about: Condition | typeof OWN,
  *   act: (chosen: Record<string, any>, write: Write) => Promise<unknown>}} Question
  *   `does`, `leaves`: the buttons' texts. `typed`: a text to type before an action that can't be undone. `skips` of an
- *   option: what it leaves out. `about`: what the dialog shows (conditions.js). `act` gets the fields' texts, whether
- *   each option was chosen, and the function for its writes, which adds that condition.
+ *   option: what it leaves out. `about`: what the dialog shows (conditions.js). `act` gets the fields' texts without
+ *   the blanks around them, whether each option was chosen, and the function for its writes, which adds that condition.
  */
 
 import { attempt, get, Refused, segment, session } from '../api.js'
@@ -97,7 +97,7 @@ export function confirm(question) {
   /** The attempt that is running, and whether it has sent a write. @type {{stop: AbortController, sent: boolean} | null} */
   let running = null
   const entered = () => /** @type {HTMLInputElement | null} */ (form.querySelector('#typed'))?.value ?? ''
-  const ready = () => !running && visible(entered()) === visible(typed)
+  const ready = () => !running && visible(entered().trim()) === visible(typed.trim())
   const button = /** @type {HTMLButtonElement} */ (h('button', { class: danger ? 'danger' : 'main' }, does))
   const problem = h('div', { role: 'alert' })
   const form = h(
@@ -152,7 +152,7 @@ export function confirm(question) {
     if (!ready()) return
     const given = new FormData(/** @type {HTMLFormElement} */ (form))
     const chosen = Object.fromEntries([
-      ...fields.map(({ name }) => [name, given.get(name)]),
+      ...fields.map(({ name }) => [name, String(given.get(name) ?? '').trim()]),
       ...options.map(({ name }) => [name, given.has(name)]),
     ])
     const mine = { stop: new AbortController(), sent: false }

@@ -108,8 +108,9 @@ export async function firstRows(path, query, most, at, signal) {
 export const showAll = (first, { path, query }) =>
   first?.more && rest(`Only ${first.rows.length} are shown.`, 'Show all', to(path, { ...query, all: 'true' }))
 
-/** An expression that takes rows with a text in one of the fields, in any case. @param {string[]} fields @param {string | undefined} text */
-export function filter(fields, text) {
+/** An expression that takes rows with a text in one of the fields, in any case. @param {string[]} fields @param {string} [typed] */
+export function filter(fields, typed = '') {
+  const text = typed.trim()
   if (!text) return ''
   // In a raw string nothing is escaped, so it can't hold its own quote: the pattern names that by its number.
   const pattern = `\`(?i)${text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&').replaceAll('`', '\\x60')}\``

@@ -129,8 +129,11 @@ export const namespaceTag = (namespace) => namespace !== 'default' && h('span', 
 /** A link to a class. @param {string} name */
 export const classLink = (name) => h('a', { href: to(['classes', name]) }, name)
 
-/** A text of the server, which puts commands between backticks. @param {string} text */
-export const withCode = (text) => text.split(/`([^`]+)`/).map((part, place) => (place % 2 ? h('code', {}, part) : part))
+/**
+ * A text of the server, which puts commands between backticks. A backtick inside a word is part of somebody's name.
+ * @param {string} text
+ */
+export const withCode = (text) => text.split(/(?<=^|[\s(])`(.+?)`(?=$|[\s.,;:)])/s).map((part, place) => (place % 2 ? h('code', {}, part) : part))
 
 /** A value that is missing. */
 export const dash = () => h('span', { class: 'none' }, '–')

@@ -55,6 +55,11 @@ export async function learnAccess() {
   show()
 }
 
+/** Some lists are empty instead of refused for a visitor without rights. Throws the refusal that leads to the form. */
+export function signInFirst() {
+  if (!access.open && !signedIn()) throw new Refused(403, 'Permission denied')
+}
+
 export const isSignInLink = () => location.hash.startsWith(ONCE)
 
 /** Remove the one-time token from the address, and return it; '' if there is none. */

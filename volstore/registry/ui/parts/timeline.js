@@ -4,17 +4,19 @@ import { volumeAddress } from '../address.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { bytes, capital, modeInWords } from '../words.js'
-import { namespaceTag, withCode } from './pieces.js'
+import { namespaceTag } from './pieces.js'
 import { ago, clock } from './time_ago.js'
 
 /** @typedef {import('../answers.js').ChangeView} Change */
+
+const GAP = 'Earlier changes may be missing here, because a history keeps only a volume’s latest changes.'
 
 /** @param {Change[]} changes @param {boolean} [named] Whether each names its volume; a restore has none. */
 export const timeline = (changes, named = false) =>
   h(
     'ol',
     { class: 'timeline' },
-    changes.map((change) => entry(change, named)),
+    changes.map((change) => [entry(change, named), change.GapBefore && h('li', { key: 'gap', class: 'lead' }, GAP)]),
   )
 
 /** @param {Change} change @param {boolean} named */
@@ -29,7 +31,7 @@ function entry(change, named) {
       {},
       named && change.ID && [h('a', { href: volumeAddress(change) }, change.ID), change.Incident ? ': ' : ' '],
       change.ID ? summary(change) : h('b', {}, capital(change.Summary)),
-      change.By && !isSaidTwice(change) && h('small', {}, ` by ${change.PlainBy ?? change.By}`),
+      author(change) && h('small', {}, author(change)),
       named && change.ID && [' ', namespaceTag(change.Namespace)],
     ),
     h('span', { class: 'when' }, ago(Date.parse(change.Time) * 1e6), h('small', {}, clock(new Date(change.Time)))),
@@ -60,6 +62,9 @@ function entry(change, named) {
   )
 }
 
+/** The words that follow a change's summary, if its author is known. @param {Change} change */
+export const author = (change) => (change.By && !isSaidTwice(change) ? ` by ${change.PlainBy ?? change.By}` : '')
+
 /** "by container pg on db-a by node db-a" would name the host twice. @param {Change} change */
 const isSaidTwice = ({ PlainBy: caller = '', PlainSummary: words = '' }) =>
   caller.startsWith('node ') && `${words} `.includes(` on ${caller.slice('node '.length)} `)
@@ -83,17 +88,19 @@ const nameOf = (name) => NAMES[name] ?? name.replaceAll('_', ' ')
 const BRIEF = 60
 
 /** The server's words. For changed fields those have the stored values, so these are worded here. @param {Change} change */
-function summary({
+export function summary({
   Summary: released,
   PlainSummary: words = released,
   Failover: failover,
   Fields: fields,
   Cause: cause,
 }) {
-  if (failover) return withCode(`${failover}; ${words}`)
-  if (!words.startsWith('updated: ') || !fields.length) return withCode(words)
+  if (failover) return `${failover}; ${words}`
+  if (!words.startsWith('updated: ') || !fields.length) return words
   const grown = fields.every((field) => isSize(field.Name)) && fields.find((field) => field.Name === 'capacity')
   const each = (grown ? [grown] : fields).map(({ Name: name, Old: old, New: now }) => {
+    if (name === 'protected' && (now === null || now === '')) return String(old) === 'true' ? 'unprotected' : 'protection follows its class'
+    if (name === 'protected') return String(now) === 'true' ? 'protected' : 'unprotected'
     const values = `${shown(name, old)} → ${shown(name, now)}`
     return `${nameOf(name)} ${(old === null && now === null) || values.length > BRIEF ? 'changed' : values}`
   })
@@ -102,7 +109,7 @@ function summary({
 
 /** A stored value in words. @param {string} name @param {any} value @returns {string} */
 function shown(name, value) {
-  if (value === null || value === '') return 'nothing'
+  if (value === null || value === '') return name === 'protected' ? 'by default' : 'nothing'
   if (typeof value === 'number' && isSize(name)) return value ? bytes(value) : 'nothing'
   if (typeof value === 'boolean' || name === 'protected') return String(value) === 'true' ? 'yes' : 'no'
   if (name === 'access_mode') return modeInWords(value)
