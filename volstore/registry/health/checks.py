@@ -43,6 +43,7 @@ from volstore.registry.health.volumes import began_empty, holders_tokens, operat
 from volstore.registry.health.volumes.group_locks import of_group_locks
 from volstore.registry.health.volumes.refused_uses import of_refused_uses
 from volstore.registry.health.volumes.schedules import doubtful_schedules, of_inconsistent_schedules, of_schedules
+from volstore.registry.health.wording import with_resume_flag
 
 
 @dataclass(frozen=True)
@@ -94,13 +95,17 @@ def _of_no_volume(seen: Seen, volume: Volume) -> Iterable[Problem]:
     return ()
 
 
+def _of_sites(seen: Seen) -> Iterable[Problem]:
+    return (found._replace(text=with_resume_flag(seen.state, found.text)) for found in of_sites(seen.asked, seen.reports))
+
+
 def _key(volume: Volume) -> Key:
     return volume.namespace, volume.id
 
 
 CHECKS = [
     Check(lambda seen: server_problems.judge(seen.asked, seen.reports).problems if seen.asked else ()),
-    Check(lambda seen: of_sites(seen.asked, seen.reports), _of_no_volume),
+    Check(_of_sites, _of_no_volume),
     Check(lambda seen: of_lost_servers(seen.state, seen.asked), _of_no_volume),
     Check(lambda seen: of_clones(seen.state, seen.now), _of_no_volume),
     Check(lambda seen: writers.of_disks(seen.state), lambda seen, volume: writers.of_volume(seen.state, volume)),

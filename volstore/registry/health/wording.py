@@ -26,6 +26,7 @@ from volstore.registry.core.standbys.rows import Standby
 from volstore.registry.core.standbys.states import service_command
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Topology, Volume
+from volstore.registry.health.alone import is_alone, only_lists
 
 _SEGMENTS_SHOWN = 400
 _SHELL_WORD = r"""(?:[\w@%+=:,./-]+|'[^']*'(?:"'"'[^']*')*)"""
@@ -67,7 +68,7 @@ _ABOUT_OLD_RELEASES = {
         ": repeat this in a moment"
     ),
 }
-_RESUME = re.compile(r"volstore operator failover resume(?! --after-restore)")
+_RESUME = re.compile(r"volstore operator failover resume(?: --after-restore)?")
 _NO_MODES = "validation: missing access mode, missing attachment mode"
 
 
@@ -97,8 +98,15 @@ def without_old_releases(text: str) -> str:
 
 
 def with_resume_flag(state: State, text: str) -> str:
-    """Give the advice to resume failover the flag that it needs during the pause after a restore."""
-    return _RESUME.sub(r"\g<0> --after-restore", text) if pause.reason(state) else text
+    """Let the advice to resume failover name the command that ends the pause after a restore, during that pause."""
+    if "failover resume" not in text or not pause.reason(state):
+        return text
+    return _RESUME.sub(resume_command(state), text)
+
+
+def resume_command(state: State) -> str:
+    """Return the command that ends the pause after a restore."""
+    return "volstore operator resume" if is_alone(state) else "volstore operator failover resume --after-restore"
 
 
 def not_found(state: State, text: str, namespace: str) -> str:
@@ -220,12 +228,11 @@ def for_people(state: State, text: str, namespace: str = "") -> str:
 
 def _without_hosts(state: State, found: re.Match[str]) -> str:
     """Explain why a plugin that is only registered has no controller, so that nobody looks for an outage."""
-    plugin = state.plugin(found[1])
-    if plugin is None or plugin.has_instances:
+    if not only_lists(state.plugin(found[1])):
         return found[0]
     return (
-        f"{found[0]}; this plugin is only registered, and no host runs it, so its disks are out of reach. To add "
-        "or remove a volume without touching its disk, use volume register or volume deregister"
+        f"{found[0]}; this plugin is only registered, so volstore lists its disks and never touches them. To add "
+        "or remove a volume, use volume register or volume deregister, and for an entry of the bin, volume bin forget"
     )
 
 

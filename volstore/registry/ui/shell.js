@@ -10,7 +10,7 @@ import { read, to } from './address.js'
 import { Refused, signedIn, watchVolumes } from './api.js'
 import { h, patch } from './dom.js'
 import { icon } from './icons.js'
-import { clusterStrip, lostContact, watchCluster } from './parts/cluster.js'
+import { clusterStrip, isAlone, lostContact, watchCluster } from './parts/cluster.js'
 import { palette } from './parts/palette.js'
 import { failure, head, linkButton } from './parts/pieces.js'
 import { access, account, isSignInLink, learnAccess, notice, signedOutBy, signInPage } from './parts/session.js'
@@ -76,23 +76,29 @@ function frame() {
         },
         icon(menuOpen ? 'close' : 'menu'),
       ),
-      h('nav', { 'aria-label': 'Pages' }, places.filter((place) => !place.under).map(navigation)),
+      h('nav', { 'aria-label': 'Pages' }, offered().filter((place) => !place.under).map(navigation)),
       h('div', { class: 'foot' }, clusterStrip(), account()),
     ),
     h('main', { id: 'main', tabindex: '-1' }, lostContact(), notice(), tabs(), content(page)),
   ]
 }
 
+/** The places that this cluster has a use for. A tab whose entry of the menu is missing becomes an entry itself. */
+function offered() {
+  const some = places.filter((place) => !(isAlone && place.ofHosts))
+  return some.map((place) => (some.some(({ name }) => name === place.under) ? place : { ...place, under: undefined }))
+}
+
 /** The name of the menu's entry to which the present page belongs. */
 function presentEntry() {
   const name = at.path[0] ?? ''
-  return places.find((place) => place.name === name)?.under ?? name
+  return offered().find((place) => place.name === name)?.under ?? name
 }
 
 /** The lists that share the present entry of the menu. The page of a single object links to its list instead. */
 function tabs() {
   const entry = presentEntry()
-  const lists = places.filter((place) => !place.unlisted && (place.under ?? place.name) === entry)
+  const lists = offered().filter((place) => !place.unlisted && (place.under ?? place.name) === entry)
   const isHere = (/** @type {Place} */ place) => place.name === at.path.join('/')
   if (lists.length < 2 || !lists.some(isHere) || needsSignIn()) return false
   return h(
@@ -150,7 +156,7 @@ function skip(event) {
 }
 
 function find() {
-  const pages = places.map((place) => ({
+  const pages = offered().map((place) => ({
     label: place.title,
     kind: place.icon ? 'Page' : 'Action',
     sign: place.icon || 'plus',

@@ -9,10 +9,10 @@
  *   import('./dom.js').Child, fades?: boolean}} Page `load` fetches the data, and `draw` makes the page from them.
  *   `fades`: the page has figures, such as a volume's use, that change without a change of the registry.
  * @typedef {{name: string, icon: string, title: string, page: Page, detail?: Page, under?: string,
- *   unlisted?: boolean, denied?: () => Promise<string>}} Place
+ *   unlisted?: boolean, ofHosts?: boolean, denied?: () => Promise<string>}} Place
  *   `page` is at `#/name`, `detail` at anything below it. A place `under` another is a tab of that entry of the menu.
  *   An `unlisted` place has no tab either: links and "Find anything" lead to it. "Find anything" leaves out
- *   a place whose `denied` gives a reason.
+ *   a place whose `denied` gives a reason. In a registry alone, only its address leads to a place `ofHosts`.
  * @typedef {{draw: () => void, failed: (error: unknown) => void}} Frame
  *   `draw` draws the frame with the page in it, and `failed` hears of each load that has failed.
  */

@@ -41,7 +41,7 @@ export const allocationsOf = (volume) =>
 
 /** Why a plugin's volumes can't be mounted, to be shown beside its name; empty if they can. @param {Health} health */
 export function whyNot(health) {
-  if (health.Schedulable) return ''
+  if (health.Schedulable || health.OnlyListed) return ''
   const { NodesExpected, ControllersExpected } = health
   if (!NodesExpected && !ControllersExpected) return 'no node reports its plugin'
   if (!NodesExpected) return 'its plugin runs on no node'

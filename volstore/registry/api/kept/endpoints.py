@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from volstore.common.text import bytes_text
 from volstore.registry.api.acl.views import go_duration
 from volstore.registry.api.common.filters import schema_of
+from volstore.registry.api.common.paging import by_index_and
 from volstore.registry.api.common.resource import Events, Resource, Right
 from volstore.registry.api.common.schemas import NAME
 from volstore.registry.api.common.views import View
@@ -24,6 +25,7 @@ from volstore.registry.api.lifecycle import learning
 from volstore.registry.api.lifecycle import volumes as lifecycle_volumes
 from volstore.registry.api.lifecycle.asking import header_secrets
 from volstore.registry.api.lifecycle.operations import DETACH, OperationWaiter
+from volstore.registry.api.search.terms import SEARCH, Terms
 from volstore.registry.api.volume_backups.yielding import make_way
 from volstore.registry.api.volumes.endpoints import MISSING_ID
 from volstore.registry.api.volumes.other_disks import used_bytes
@@ -42,6 +44,7 @@ from volstore.registry.core.lifecycle.rows import VolumeSnapshot
 from volstore.registry.core.rules import operations_in, quoted
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.rows import Volume
+from volstore.registry.health.alone import only_lists
 from volstore.registry.health.wording import with_resume_flag
 from volstore.registry.http import toolkit as http
 from volstore.registry.http.errors import ApiError
@@ -62,6 +65,7 @@ class KeptVolumeView(View):
     - `KeepDeleted` is that time if the volume's class sets it, and is empty for a volume without a class.
     - `Lost` says that the disk is replicated, and that both of its hosts have left the cluster.
     - `Meta` has the volume's labels, and is absent if it has none.
+    - `OnlyListed` says that the plugin is only registered, so the volume can be forgotten, but not its disk deleted.
     - `UsedBytes` is the space that the disk takes, or null if its plugin doesn't say.
     """
 
@@ -79,7 +83,9 @@ class KeptVolumeView(View):
     lost: bool
     meta: Mapping[str, str] | UnsetType
     modify_index: int
+    name: str
     namespace: str
+    only_listed: bool
     operation_id: str
     plugin_id: str
     protected: bool
@@ -112,7 +118,9 @@ def _view(
         lost=state.replicas.of(row.volume) is not None and has_no_host(state, row.volume),
         meta=row.volume.meta or UNSET,
         modify_index=row.modify_index,
+        name=row.volume.name,
         namespace=row.namespace,
+        only_listed=only_lists(state.plugin_row(row.volume.plugin_id)),
         operation_id=destruction.id if destruction is not None else "",
         plugin_id=row.volume.plugin_id,
         protected=protects(state, row.volume, row.facts),
@@ -157,7 +165,14 @@ def _list(call: http.Call) -> http.Query:
 
     deletes = cache(lifecycle_volumes.plugin_deletes)  # It looks at all controllers, and rows share few plugins.
     measured = replaced(KEPT, view=lambda state, row: _view(state, row, used_bytes(call, row.volume), deletes))
-    return measured.list_where(call, (lambda row: row.volume.id == volume_id) if volume_id else None, visible)
+    if call.query.flag("by_time"):
+        measured = replaced(measured, order=by_index_and(attrgetter("id")))
+    terms = Terms.of(call.query.text(SEARCH.name))
+
+    def is_wanted(row: KeptVolume) -> bool:
+        return volume_id in ("", row.volume.id) and (not terms.words or terms.are_in(row.volume))
+
+    return measured.list_where(call, is_wanted, visible)
 
 
 async def _completed(call: http.Call, command: kept_commands.DeletingKept) -> kept_commands.DeletingKept:
@@ -276,6 +291,8 @@ LIST = http.Read(
         http.Parameter("volume_id", "Only those that had this ID."),
         http.Parameter("plugin", "The plugin of the disk that external_id names."),
         http.Parameter("external_id", "Only those of exactly this disk. It needs plugin too."),
+        SEARCH,
+        http.Parameter("by_time", "List them in the order in which they left the registry.", http.BOOLEAN),
         *http.LISTING,
         *http.BLOCKING,
     ),

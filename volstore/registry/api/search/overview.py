@@ -30,6 +30,7 @@ from volstore.registry.core.replicas.condition import conditions
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.queries import VolumeQuery
 from volstore.registry.core.volumes.rows import Key, Volume
+from volstore.registry.health.alone import only_lists
 from volstore.registry.health.census import Sorting
 from volstore.registry.health.nodes.problems import is_lost, is_stuck
 from volstore.registry.health.replicas.cures import fence_frees
@@ -75,6 +76,7 @@ class OverviewView(View):
     - `Copies` is empty, and `Comparison` is null, unless the volume is replicated.
     - `Holder` says in words who has the volume, and is empty if nobody has it.
     - `LocalTo` names the node whose own storage holds the disk, and is empty if the disk isn't tied to a node.
+    - `OnlyListed` says that the plugin is only registered, so nothing here mounts, grows or deletes the disk.
     - `Protected` says that the volume can't be deleted, deregistered or reverted.
     - `Readers` and `Writers` count users and not claims, because a host's containers share one claim.
     - `Size` is in bytes, and is 0 if it is unknown.
@@ -94,6 +96,7 @@ class OverviewView(View):
     last_snapshot: LastSnapshotView | None
     local_to: str
     namespace: str
+    only_listed: bool
     protected: bool
     readers: int
     size: int
@@ -287,6 +290,7 @@ def overview_of(state: State, board: Board, stored: StorageBoard, volume: Volume
         last_snapshot=_last_snapshot(state, volume),
         local_to=host_name(state, home) if (home := _home_of(state, volume)) else "",
         namespace=volume.namespace,
+        only_listed=only_lists(state.plugin_row(volume.plugin_id)),
         protected=is_protected(state, volume),
         readers=readers,
         size=known_size(state, volume) or volume.requested_capacity_min,

@@ -43,6 +43,7 @@ from volstore.registry.core.state import State
 from volstore.registry.core.volumes.queries import VolumeQuery, claimed_nodes
 from volstore.registry.core.volumes.rows import Capability, Volume, dates, shown_modes
 from volstore.registry.health import safety
+from volstore.registry.health.alone import only_lists
 from volstore.registry.health.census import rows
 from volstore.registry.http import toolkit as http
 from volstore.registry.http.errors import ApiError
@@ -54,7 +55,8 @@ from volstore.registry.http.errors import ApiError
 
 IN_USE, FREE, RELEASING, UNSCHEDULABLE = 1, 2, 4, 8
 STATES = {"in-use": IN_USE, "free": FREE, "releasing": RELEASING, "unschedulable": UNSCHEDULABLE}
-"""A volume may be in several of these states at once. A volume is "releasing" while it still has a past claim."""
+"""A volume may be in several of these states at once. A volume is "releasing" while it still has a past claim. A
+volume that is only listed isn't meant to be mounted, and so isn't "unschedulable"."""
 
 SORTS: dict[str, Callable[[Volume], Any] | None] = {
     "id": None,
@@ -145,7 +147,8 @@ async def matching(
         ):
             return 0
         plugin = plugins.get(traits.plugin_id)
-        return traits.states if plugin is not None and plugin.schedulable else traits.states | UNSCHEDULABLE
+        is_well = plugin is not None and (plugin.schedulable or only_lists(plugin))
+        return traits.states if is_well else traits.states | UNSCHEDULABLE
 
     counts: Counter[int] = Counter()
     best = _Best(wanted)
@@ -224,7 +227,7 @@ class FoundVolumeView(View):
 
     `HeldOn` lists the nodes that have claims. It is null, as is `Overview`, for a caller that may only list volumes.
     `AccessModes` are the modes in which the volume may be used. `Capacity` is the driver's figure if `CapacityKnown` is
-    true, and otherwise the requested minimum.
+    true, and otherwise the requested minimum. `OnlyListed` says that the volume's plugin is only registered.
     """
 
     access_mode: str
@@ -246,6 +249,7 @@ class FoundVolumeView(View):
     namespace: str
     nodes_expected: int
     nodes_healthy: int
+    only_listed: bool
     overview: OverviewView | None
     plugin_id: str
     provider: str
@@ -397,6 +401,7 @@ def _found(
         namespace=volume.namespace,
         nodes_expected=shown.nodes_expected,
         nodes_healthy=shown.nodes_healthy,
+        only_listed=only_lists(plugin),
         overview=overview,
         plugin_id=volume.plugin_id,
         provider=shown.provider,

@@ -5,7 +5,8 @@ from volstore.registry.core.restores import pause
 from volstore.registry.core.restores.at_stake import held_operations
 from volstore.registry.core.schedules.rows import OFF
 from volstore.registry.core.state import State
-from volstore.registry.health.wording import with_resume_flag
+from volstore.registry.health.alone import is_alone
+from volstore.registry.health.wording import resume_command, with_resume_flag
 
 
 def problem(state: State) -> str:
@@ -14,6 +15,8 @@ def problem(state: State) -> str:
     is_scheduled = any(row.schedule != OFF for row in state.schedules) or state.volume_backups.plans.next_due()
     if not why or not (state.kept.next_due() or held_operations(state) or is_scheduled):
         return ""
+    if is_alone(state):
+        return f"{why}, so the bin doesn't expire: {resume_command(state)} says what would go, and ends the pause"
     return (
         f"{why}, so no snapshot is pruned, nor any backup, the bin doesn't expire and no clean-up runs: volstore "
         "operator failover status lists what would be destroyed, and volstore operator failover resume "

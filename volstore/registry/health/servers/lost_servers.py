@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from volstore.common.text import command_line, printable
 from volstore.registry.core.restores.access import is_a_servers
 from volstore.registry.core.state import State
+from volstore.registry.health.alone import is_alone
 from volstore.registry.health.nodes.dead_hosts import Host, replacing
 from volstore.registry.health.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.registry.health.servers.status import ServerStatus
@@ -34,9 +35,14 @@ def of_lost_servers(state: State, asked: ServerStatus | None) -> Iterator[Proble
         )
     if not (names := sorted(lost - down.keys())):
         return
-    text = (
-        f"the recovery has left {' and '.join(names)} behind, with management tokens that still work. "
-        f"{replacing(state, [Host(name, '') for name in names])} That command also prints how fresh servers join. For "
-        f"a host that still runs, use `{command_line('server remove', 'NAME' if names[1:] else names[0])}` instead"
-    )
+    remove = command_line("server remove", "NAME" if names[1:] else names[0])
+    if is_alone(state):
+        removals = " and ".join(f"`{command_line('server remove', name)}`" for name in names)
+        cure = f"Run {removals}. For a fresh server, run `volstore setup token create --role server`"
+    else:
+        cure = (
+            f"{replacing(state, [Host(name, '') for name in names])} That command also prints how fresh servers join. "
+            f"For a host that still runs, use `{remove}` instead"
+        )
+    text = f"the recovery has left {' and '.join(names)} behind, with management tokens that still work. {cure}"
     yield Problem(LOST_SERVERS, printable(text))

@@ -5,6 +5,7 @@ from volstore.registry.core.commands import Command, named_in
 from volstore.registry.core.kept.making_room import MakeRoom, can_make_room
 from volstore.registry.core.restores import pause
 from volstore.registry.core.state import State
+from volstore.registry.health.wording import resume_command
 
 _SHARE = 16
 """When kept volumes fill a namespace, 1/16 of its quota is freed at once, so that not every register has to
@@ -38,7 +39,7 @@ def further_advice(state: State, refused: Command, limit: int) -> str:
             )
             if why := pause.reason(state):
                 advice += (
-                    ". None of them is forgotten unasked before volstore operator failover resume --after-restore, "
+                    f". None of them is forgotten unasked before {resume_command(state)}, "
                     f"as {why}"
                 )
             return advice

@@ -4,6 +4,7 @@ import { present, to } from '../address.js'
 import { ask, attempt, get, Refused, segment } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
+import { isAlone } from '../parts/cluster.js'
 import { connecting, learnAuthority } from '../parts/connecting.js'
 import { brokenPart, failure, head, linkButton, nothing, section, stateOf } from '../parts/pieces.js'
 import { access, signInFirst } from '../parts/session.js'
@@ -34,6 +35,7 @@ const ASKED = [
   ['operator:write', 'change the cluster'],
   ['snapshot-save', 'save backups'],
 ]
+const OF_HOSTS = ['read-job', 'node:read', 'node:write']
 const MOST = 200
 
 /** @type {import('../showing.js').Page} */
@@ -154,7 +156,7 @@ function tester(tokens, { query }) {
     h(
       'select',
       { 'aria-label': 'What', value: query.capability ?? 'csi-read-volume', onchange: set('capability') },
-      ASKED.map(([name, words]) => h('option', { value: name }, words)),
+      ASKED.filter(([name = '']) => !(isAlone && OF_HOSTS.includes(name))).map(([name, words]) => h('option', { value: name }, words)),
     ),
     h('input', {
       'aria-label': 'Namespace',

@@ -40,7 +40,7 @@ const restore = (row) =>
         label: 'Volume ID',
         needed: true,
         value: row.ID,
-        hint: 'If the service has already made a new volume of this ID, stop it and delete that volume first. Or give another ID, to have both.',
+        hint: 'Keep the ID, or give the volume another. If a new volume has taken the ID, give another ID to have both.',
       },
     ],
     does: 'Restore',
@@ -73,14 +73,52 @@ const destroy = (row) =>
       send(write, row, row.InBin ? 'bin' : 'kept', 'DELETE', { despite_snapshots: despite, detach: true }),
   })
 
+/** Drop entries whose disks no plugin can delete. @param {Row[]} rows */
+function forget(rows) {
+  const [which, left] = [rows[1] ? counted(rows.length, 'volume') : rows[0].ID, new Set(rows)]
+  confirm({
+    title: `Forget ${which}?`,
+    consequence: [
+      h('b', {}, 'A volume that is forgotten leaves the bin, with its settings and its secrets.'),
+      'Its disk is neither deleted nor changed, and its ID is free for another disk.',
+      h(
+        'ul',
+        { class: 'outcomes', tabindex: '0', 'aria-label': 'Volumes' },
+        rows.map((row) => h('li', {}, h('span', {}, namespaceTag(row.Namespace), row.ID), h('code', {}, row.ExternalID))),
+      ),
+    ],
+    does: 'Forget',
+    typed: rows[1] ? `forget ${which}` : which,
+    about: OWN,
+    act: async (_, write) => {
+      for (const row of left) {
+        await send(write, row, 'forget', 'PUT', {})
+        left.delete(row)
+      }
+    },
+  })
+}
+
+/** @param {Row} row */
+const canDelete = (row) => !row.OnlyListed && row.CanDelete !== false
+
+/** @param {Row} row */
+const obstacle = (row) => row.denied || (row.Protected ? 'It is protected.' : '')
+
+/** @param {Row[]} rows */
+function forgetShown(rows) {
+  const some = rows.filter((row) => !canDelete(row) && !obstacle(row))
+  return some.length > 1 && action(`Forget these ${some.length}`, '', () => forget(some), 'careful')
+}
+
 /** @param {Row} row */
 const actions = (row) =>
   h(
     'div',
     { class: 'actions' },
     action('Restore', row.denied, () => restore(row)),
-    row.CanDelete !== false &&
-      action('Delete', row.denied || (row.Protected ? 'It is protected.' : ''), () => destroy(row), 'careful'),
+    canDelete(row)
+ ? action('Delete', obstacle(row), () => destroy(row), 'careful') : action('Forget', obstacle(row), () => forget([row]), 'careful'),
   )
 
 /** @param {Row} row */
@@ -91,7 +129,7 @@ function fate(row) {
   return stateOf({
     tone: row.Error || row.Damaged ? 'warn' : 'idle',
     word: row.InBin ? 'In the bin' : 'Kept',
-    why: [row.DestroyTime ? when : 'stays until you delete it', row.Error, row.Damaged && DAMAGED]
+    why: [row.DestroyTime ? when : `stays until you ${canDelete(row) ? 'delete' : 'forget'} it`, row.Error, row.Damaged && DAMAGED]
       .filter(Boolean)
       .join('. '),
   })
@@ -111,18 +149,20 @@ export const bin = listing({
   title: 'Bin',
   path: 'bin',
   from: 'volumes/kept',
-  query: { namespace: '*' },
-  search: ['ID', 'ExternalID'],
-  states: { 'In the bin': 'InBin == true', Kept: 'InBin == false' },
+  query: { namespace: '*', by_time: true, reverse: true },
+  search: true,
+  states: { Deleted: 'InBin == true', Deregistered: 'InBin == false' },
+  actions: forgetShown,
   completed: withDenials,
   key: keyOf,
   answer: (rows) =>
-    `${counted(rows.length, 'volume')} can be restored. If an ID is here twice, tell its disks apart by their times and their space.`,
+    `${counted(rows.length, 'volume')} can be restored, the newest first.`,
   columns: [
     {
       name: 'Volume',
       cell: (row) => [
         h('span', { class: 'id line' }, row.ID),
+        row.Name !== row.ID && row.Name && h('small', { class: 'line' }, row.Name),
         h('small', { class: 'line' }, left(row), namespaceTag(row.Namespace)),
         row.Meta && h('small', { class: 'labels' }, labels(row.Meta)),
         fate(row),
@@ -131,7 +171,7 @@ export const bin = listing({
     { name: 'Disk', wide: 1, cell: (row) => [h('code', {}, row.ExternalID), h('small', {}, row.PluginID)] },
     { name: 'Actions', buttons: true, cell: actions },
   ],
-  empty: ['The bin is empty', 'Deleted volumes wait here if their class has a bin. So do deregistered volumes.'],
+  empty: ['The bin is empty', 'A volume that leaves the registry can be restored from here, as long as its disk exists.'],
 })
 
 /** @param {string} namespace @param {string} id @param {AbortSignal} signal @returns {Promise<Row[]>} */

@@ -15,7 +15,7 @@ import { draw, show } from '../showing.js'
 import { bytes, counted, period } from '../words.js'
 import { beginSnapshot, DESPITE_SNAPSHOTS, keepOf, snapshotName, timeInName } from './lifecycle_actions.js'
 import { scheduleFields, scheduleSetter } from './schedules.js'
-import { setProtected } from './volume_actions.js'
+import { removals, setProtected } from './volume_actions.js'
 
 /** @typedef {import('../answers.js').FoundVolumeView} FoundVolume */
 /** @typedef {import('../answers.js').OperationView} VolumeOperation */
@@ -28,6 +28,9 @@ import { setProtected } from './volume_actions.js'
 
 const pathOf = (/** @type {FoundVolume} */ volume) => `volume/csi/${segment(volume.ID)}`
 
+/** Whether a plugin can act on the disk of any selected volume. @param {Selection} selection */
+const hasDisks = (selection) => [...selection.values()].some((volume) => !volume.OnlyListed)
+
 /**
  * @param {Selection} selection @param {string} denied Why the token may snapshot or delete no volume.
  * @param {string} readOnly Why the token may change no volume at all.
@@ -38,12 +41,12 @@ export const selectionBar = (selection, denied, readOnly) =>
     'div',
     { class: 'actions selection', key: 'selection', role: 'group', 'aria-label': 'Selected volumes' },
     h('b', {}, `${selection.size} selected`),
-    action('Take snapshots', denied, () => snapshot(selection)),
-    action('Set schedule', denied, () => schedule(selection)),
+    hasDisks(selection) && [action('Take snapshots', denied, () => snapshot(selection)),
+    action('Set schedule', denied, () => schedule(selection))],
     action('Protect', readOnly, () => protect(selection, true)),
     action('Unprotect', readOnly, () => protect(selection, false)),
     action('Deregister', readOnly, () => deregister(selection)),
-    action('Delete', denied, () => destroy(selection), 'careful'),
+    hasDisks(selection) && action('Delete', denied, () => destroy(selection), 'careful'),
     action('Clear', '', () => {
       selection.clear()
       draw()
@@ -106,7 +109,7 @@ const protect = (selection, wanted) =>
   confirm({
     title: `${wanted ? 'Protect' : 'Unprotect'} ${counted(selection.size, 'volume')}?`,
     consequence: [
-      `Afterwards, these volumes can${wanted ? '’t' : ''} be deleted, deregistered or reverted.`,
+      `Afterwards, these volumes can${wanted ? '’t' : ''} be ${removals(hasDisks(selection))}.`,
       names(selection),
     ],
     does: wanted ? 'Protect them' : 'Lift the protection',
@@ -143,7 +146,7 @@ async function timeInBin(volume) {
     ['', '/facts', '/disk'].map((part) => get(pathOf(volume) + part, query)),
   )
   if (present.ExternalID !== volume.ExternalID) throw new Error('It has another disk than when you selected it.')
-  if (disk.CanDelete === false) throw new Error('Its plugin can’t delete its disk. Deregister it instead.')
+  if (volume.OnlyListed || disk.CanDelete === false) throw new Error('Its plugin can’t delete its disk. Deregister it instead.')
   if (facts.Protected) throw new Error('It is protected.')
   if ([present.ReadClaims, present.WriteClaims, present.PastClaims].some((claims) => Object.keys(claims).length)) {
     throw new Error('It is in use.')

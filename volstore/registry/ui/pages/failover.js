@@ -4,6 +4,7 @@ import { to } from '../address.js'
 import { attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
+import { isAlone } from '../parts/cluster.js'
 import { sameVolume } from '../parts/conditions.js'
 import { head, nodeLink, nothing, section, stateOf, warning } from '../parts/pieces.js'
 import { firstRows, showAll } from '../parts/listing.js'
@@ -28,7 +29,7 @@ const LATEST = 20
 const PAGE = 50
 
 /** @type {import('../showing.js').Page} */
-export const failover = { title: 'Failover', load, draw }
+export const failover = { title: () => (isAlone ? 'Resume' : 'Failover'), load, draw }
 
 /** @param {import('../address.js').Address} at @param {AbortSignal} signal @returns {Promise<Data>} */
 async function load(at, signal) {
@@ -44,6 +45,7 @@ async function load(at, signal) {
 
 /** @param {Data} data @param {import('../address.js').Address} at */
 function draw({ pause, deletes, fences, devices, denied }, at) {
+  if (isAlone) return pauseOfRegistry(deletes, denied)
   const sickFirst = devices.toSorted((first, other) => Number(!first.Problem) - Number(!other.Problem))
   const { rows, links } = paged(sickFirst, PAGE, at)
   return [
@@ -58,8 +60,7 @@ function draw({ pause, deletes, fences, devices, denied }, at) {
     pauseWarning(pause),
     Boolean(deletes.Reason) &&
       warning(`${capital(deletes.Reason)}. Until you resume, no snapshot is pruned, and the bin and clean-ups wait.`),
-    Boolean(deletes.Claims) && warning(`${capital(deletes.Claims)}.`),
-    deletes.Count > 0 && section('Destroyed after the resume', deleteList(deletes)),
+    heldBack(deletes),
     fenceList(fences, at),
     rows.length
       ? section('Fence devices', h('ul', { class: 'claims calls' }, rows.map(device)), links)
@@ -71,6 +72,22 @@ function draw({ pause, deletes, fences, devices, denied }, at) {
         ),
   ]
 }
+
+/** A registry alone has no failover, but a restore pauses it too. @param {PausedDeletes} deletes @param {string} denied */
+const pauseOfRegistry = (deletes, denied) => [
+  head(
+    'Resume',
+    deletes.Reason ? `The registry is paused, because ${deletes.Reason}.` : 'Nothing is paused.',
+    deletes.Reason && action('Resume', denied, () => resume(deletes), 'main'),
+  ),
+  heldBack(deletes),
+]
+
+/** @param {PausedDeletes} deletes */
+const heldBack = (deletes) => [
+  Boolean(deletes.Claims) && warning(`${capital(deletes.Claims)}.`),
+  deletes.Count > 0 && section('Destroyed after the resume', deleteList(deletes)),
+]
 
 /** Says why no host is fenced now; nothing if one would be. @param {Pause} [pause] */
 export function pauseWarning(pause) {
@@ -106,9 +123,9 @@ const SECOND_WRITER =
 /** @param {PausedDeletes} deletes */
 const resume = (deletes) =>
   confirm({
-    title: deletes.Reason ? 'End the pause after the restore, and resume failover?' : 'Resume failover?',
+    title: deletes.Reason ? `End the pause after the restore${isAlone ? '' : ', and resume failover'}?` : 'Resume failover?',
     consequence: [
-      'A host that is down now, and has an automatic volume with a standby, is powered off at once.',
+      !isAlone && 'A host that is down now, and has an automatic volume with a standby, is powered off at once.',
       ...(deletes.Claims ? [SECOND_WRITER] : []),
       ...(deletes.Count ? ['These disks and snapshots are destroyed:', deleteList(deletes)] : []),
     ],

@@ -159,12 +159,13 @@ const keyOf = (volume) => `${volume.Namespace}/${volume.ID}`
 /** @param {FoundVolume} volume @param {number} x @param {number} y @param {number} width @param {boolean} named */
 function volumeMark(volume, x, y, width, named) {
   const nodes = volume.HeldOn?.length ?? 0
-  const kind = volume.Schedulable ? (nodes > 1 ? 'shared' : volume.Writers ? 'writes' : 'reads') : 'down'
+  const isWell = volume.Schedulable || volume.OnlyListed
+  const kind = isWell ? (nodes > 1 ? 'shared' : volume.Writers ? 'writes' : 'reads') : 'down'
   const point = (/** @type {string} */ key) => () => {
     pointed = key
     redraw()
   }
-  const text = `${volume.ID}: ${used(...usersOf(volume))}${nodes > 1 ? `, on ${nodes} nodes` : ''}${volume.Schedulable ? '' : ', plugin down'}`
+  const text = `${volume.ID}: ${used(...usersOf(volume))}${nodes > 1 ? `, on ${nodes} nodes` : ''}${isWell ? '' : ', plugin down'}`
   return s(
     'a',
     {

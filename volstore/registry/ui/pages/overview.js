@@ -3,7 +3,7 @@
 import { to, volumeAddress } from '../address.js'
 import { attempt, contact, get, Refused } from '../api.js'
 import { h } from '../dom.js'
-import { lastIndex } from '../parts/cluster.js'
+import { isAlone, lastIndex } from '../parts/cluster.js'
 import { brokenPart, failure, figure, head, nothing, rest, section, some, stateOf } from '../parts/pieces.js'
 import { byCause, isNotice, isRest, problemList } from '../parts/problems.js'
 import { failedOver, isSafe, safetyFigures } from '../parts/safety.js'
@@ -72,15 +72,15 @@ function draw(data) {
     head(health.value ? verdict(problems, data) : 'Overview', answer(health)),
     brokenPart(Object.values(data)) || (found.error && failure(found.error)),
     isHostDown && problemList(problems),
-    safety.value && safetyFigures(safety.value),
+    !isAlone && safety.value && safetyFigures(safety.value),
     !isHostDown && problemList(problems),
-    !problems.some((problem) => problem.Kind === 'failover-paused') && pauseWarning(pause.value),
+    !isAlone && !problems.some((problem) => problem.Kind === 'failover-paused') && pauseWarning(pause.value),
     h(
       'div',
       { class: 'figures', key: 'figures' },
       found.value && volumesFigure(found.value, hostVolumes),
-      usage.value && spaceFigure(usage.value, storage.value ?? []),
-      nodes.value && nodesFigure(nodes.value),
+      !isAlone && usage.value && spaceFigure(usage.value, storage.value ?? []),
+      !isAlone && nodes.value && nodesFigure(nodes.value),
       health.value && backupFigure(health.value),
     ),
     storageCard(storage.value ?? []),
@@ -88,7 +88,7 @@ function draw(data) {
       !hostVolumes &&
       nothing(
         'No volumes yet',
-        'Create or register one on the page of ',
+        `${isAlone ? 'Register' : 'Create or register'} one on the page of `,
         h('a', { href: to(['volumes']) }, 'volumes'),
         '.',
       ),
@@ -111,7 +111,7 @@ function verdict(all, { safety: { value: safety }, nodes: { value: nodes = [] } 
   const down = nodes.filter((node) => node.Status === 'down' && !node.Drain).length
   if (down) return `${down} of ${counted(nodes.length, 'node')} ${down === 1 ? 'is' : 'are'} down`
   if (all.length) return `No problems, ${counted(all.length, 'notice')}`
-  return safety && isSafe(safety) ? 'All is well' : 'No problems'
+  return isAlone || (safety && isSafe(safety)) ? 'All is well' : 'No problems'
 }
 
 /** @param {Part<ClusterHealth>} part */
@@ -299,7 +299,7 @@ const pluginsNow = (plugins) =>
             { key: plugin.ID },
             h('a', { href: to(['plugins', plugin.ID]) }, plugin.ID),
             stateOf({ ...pluginState(plugin), why: undefined }),
-            h('span', {}, `${plugin.NodesHealthy} of ${counted(plugin.NodesExpected, 'node')}`),
+            h('span', {}, !plugin.OnlyListed && `${plugin.NodesHealthy} of ${counted(plugin.NodesExpected, 'node')}`),
           ),
         ),
     ),

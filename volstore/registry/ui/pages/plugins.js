@@ -18,6 +18,7 @@ import { counted, instanceState, pluginHealth, whyNot } from '../words.js'
 export function pluginState(plugin) {
   const why = whyNot(pluginHealth(plugin))
   if (why) return { tone: 'bad', word: 'Unhealthy', why }
+  if (plugin.OnlyListed) return { tone: 'ok', word: 'Registered', why: 'other programs mount its volumes' }
   const sick = plugin.NodesExpected - plugin.NodesHealthy + plugin.ControllersExpected - plugin.ControllersHealthy
   return sick
     ? { tone: 'warn', word: 'Degraded', why: `${counted(sick, 'instance')} unhealthy` }
@@ -35,7 +36,7 @@ export const plugins = listing({
   key: (/** @type {PluginItem} */ plugin) => plugin.ID,
   answer: (rows) => {
     const down = rows.filter((row) => whyNot(pluginHealth(row))).length
-    return `${counted(rows.length, 'plugin')}${down ? `, ${down} of them can’t mount anything.` : rows.length > 1 ? ', each of them mounts volumes.' : ', which mounts volumes.'}`
+    return `${counted(rows.length, 'plugin')}${down ? `, ${down} of them can’t mount anything` : ''}.`
   },
   columns: [
     {
@@ -46,9 +47,10 @@ export const plugins = listing({
       ],
     },
     { name: 'State', cell: (plugin) => stateOf(pluginState(plugin)) },
-    { name: 'Nodes', right: true, wide: 1, cell: (plugin) => ratio(plugin.NodesHealthy, plugin.NodesExpected) },
+    { name: 'Nodes', ofHosts: true, right: true, wide: 1, cell: (plugin) => ratio(plugin.NodesHealthy, plugin.NodesExpected) },
     {
       name: 'Controllers',
+      ofHosts: true,
       right: true,
       wide: 1,
       cell: (plugin) => ratio(plugin.ControllersHealthy, plugin.ControllersExpected),
@@ -56,7 +58,7 @@ export const plugins = listing({
   ],
   empty: [
     'No plugins yet',
-    'A plugin comes with the nodes that run it. To list its volumes without any node, see ',
+    'Each volume names a plugin. Unless a node reports that plugin, see ',
     h('code', {}, 'volstore plugin register --help'),
     '.',
   ],
@@ -95,7 +97,7 @@ function draw({ found, nodes }, at) {
       stateOf(pluginState(found)),
       linkButton('Its volumes', to(['volumes'], { plugin_id: found.ID }), 'volumes'),
     ),
-    section(
+    !found.OnlyListed && section(
       'Details',
       facts([
         ['Provider', found.Provider],
@@ -103,7 +105,7 @@ function draw({ found, nodes }, at) {
         ['Controller', found.ControllerRequired ? 'has one' : 'not needed'],
       ]),
     ),
-    table({
+    all.length > 0 && table({
       label: 'Instances',
       rows,
       key: ({ node, kind }) => `${kind} ${node}`,

@@ -8,7 +8,7 @@ import { ask, attempt, get, segment, session } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { action } from '../parts/action.js'
-import { brokenPart, head } from '../parts/pieces.js'
+import { brokenPart, head, withCode } from '../parts/pieces.js'
 import { lifecycleDenial } from '../rights.js'
 import { draw as redraw, show } from '../showing.js'
 import { counted } from '../words.js'
@@ -195,6 +195,7 @@ function remark(props, fault, warning, hint) {
 const valueOf = (/** @type {Event} */ event) => /** @type {HTMLInputElement} */ (event.target).value
 
 const ONLY_UNUSED = ' This can change only while the volume is free.'
+const NO_PLUGINS = 'No plugin is known yet: see `volstore plugin register --help`.'
 const MOST_LINES = 20
 
 /** The fields on which the rights, the existing volumes and the shared disks depend. */
@@ -220,7 +221,7 @@ function fields(data) {
   if (draft.registered) return h('div', { class: 'fields' }, name, !data.isMadeHere && size, settings)
   const plugins = (data.plugins.value ?? []).map((row) => [
     row.ID,
-    `${row.ID}, healthy on ${row.NodesHealthy} of ${counted(row.NodesExpected, 'node')}`,
+    row.OnlyListed ? row.ID : `${row.ID}, healthy on ${row.NodesHealthy} of ${counted(row.NodesExpected, 'node')}`,
   ])
   return h(
     'div',
@@ -234,7 +235,7 @@ function fields(data) {
       { required: true },
       'How its provider knows the disk, like vol-0a1b2c3d. It can never change.',
     ),
-    choice('PluginID', [['', 'Choose one'], ...plugins], '', ' (not known here)'),
+    choice('PluginID', [['', 'Choose one'], ...plugins], data.plugins.value?.length === 0 && withCode(NO_PLUGINS), ' (not known here)'),
     size,
     settings,
   )
@@ -275,7 +276,7 @@ function fields(data) {
     return [area, name === 'Secrets' && secretsRemoval()]
   }
 
-  /** @param {string} name @param {string[][]} options `unknown` follows a value that is no option. */
+  /** @param {string} name @param {string[][]} options @param {Child} [hint] @param {string} [unknown] Follows a value that is no option. */
   function choice(name, options, hint = '', unknown = '') {
     const value = draft.text(name)
     const all = options.some(([option]) => option === value) ? options : [[value, value + unknown], ...options]

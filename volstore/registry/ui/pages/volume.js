@@ -19,6 +19,7 @@ import {
   settings,
   stateOf,
 } from '../parts/pieces.js'
+import { isAlone } from '../parts/cluster.js'
 import { learnAuthority } from '../parts/connecting.js'
 import { firstRows, showAll } from '../parts/listing.js'
 import { belowDeadNodes, problemList } from '../parts/problems.js'
@@ -158,9 +159,10 @@ function draw(data, at) {
     'Operations',
     shown.map((operation) => ({ ...operation, denied: denied[LIFECYCLE] ?? '' })),
   )
+  const isListed = data.overview?.Overview.OnlyListed ?? isAlone
   /** @type {import('../dom.js').Child[]} */
   const saved = [
-    !data.replicated && snapshotsCard(data.snapshots, volume, denied[LIFECYCLE] ?? ''),
+    !data.replicated && snapshotsCard(data.snapshots, isListed ? undefined : volume, denied[LIFECYCLE] ?? ''),
     backupsCard(data.backups, at.path[2], volume),
   ]
   const copies = copiesCard(data.replicated)
@@ -187,9 +189,9 @@ function draw(data, at) {
   )
   const state = busy
     ? stateOf({ tone: 'wait', word: busy.Kind === 'delete' ? 'Being deleted' : 'Being reverted' })
-    : stateOf(volumeState(volume, ...using, count(past), data.overview?.Overview.Stuck))
+    : stateOf(volumeState({ ...volume, OnlyListed: isListed }, ...using, count(past), data.overview?.Overview.Stuck))
   const isUnsaved = data.problems.some((problem) => ['backup-fails', 'backup-old'].includes(problem.Kind ?? ''))
-  const backUp = data.backups.schedule?.HasTarget && backUpAction(volume, denied[LIFECYCLE] ?? '', isUnsaved)
+  const backUp = !isListed && data.backups.schedule?.HasTarget && backUpAction(volume, denied[LIFECYCLE] ?? '', isUnsaved)
   const dead = [...deadHosts(data)]
   const fences = dead.map(([id, name]) =>
     action(`Fence ${name}`, unlessManagement(), () => fence({ ID: id, Status: 'down' }, name), 'main'),
@@ -199,7 +201,7 @@ function draw(data, at) {
     head([volume.ID, copying(volume.ID, 'the ID')], state, [
       ...fences,
       backUp,
-      ...volumeActions(volume, denied, data.own, !copies, data.disk?.CanDelete),
+      ...volumeActions(volume, denied, data.own, { hasDisk: !isListed, hasSnapshots: !copies, canDelete: data.disk?.CanDelete }),
     ]),
     brokenPart(data.parts),
     problemList(belowDeadNodes(data.problems)),
@@ -260,7 +262,7 @@ function absence({ operations, gone, kept, wayBack }) {
   if (kept.length && !(last && isOpen(last))) return { tone: 'idle', word: 'Not registered', why: 'it can be restored' }
   if (wayBack && !(last && isOpen(last))) return { tone: 'idle', word: 'Not registered' }
   if (last?.Kind === 'delete' && last.State === 'done') return { tone: 'idle', word: 'Deleted', why: 'with its disk' }
-  if (!last || last.Kind === 'delete') return { tone: 'bad', word: 'Gone', why: gone }
+  if (!last || last.Kind === 'delete') return { tone: 'idle', word: 'Gone', why: gone }
   if (isOpen(last)) return { tone: 'wait', word: 'Being created' }
   return last.State === 'done' ? { tone: 'bad', word: 'Gone', why: gone } : { tone: 'bad', word: 'Not created' }
 }
@@ -269,7 +271,7 @@ function absence({ operations, gone, kept, wayBack }) {
 function users(volume, data, at) {
   const { rows: claims, links } = claimsOf(volume, at)
   if (!claims.length)
-    return section('Claims', nothing('Nobody', 'A container, a service or a mount that uses the volume shows here.'))
+    return section('Claims', nothing('Nobody', `${isAlone ? 'A program that claims' : 'A container, a service or a mount that uses'} the volume shows here.`))
   return section(
     'Claims',
     h(
@@ -366,7 +368,7 @@ function described(volume, { disk, own, overview, replicated }) {
     [
       'Capacity',
       [
-        volume.Capacity ? bytes(volume.Capacity) : h('span', { class: 'none' }, 'not reported by its plugin'),
+        volume.Capacity ? bytes(volume.Capacity) : h('span', { class: 'none' }, isAlone ? 'not known' : 'not reported by its plugin'),
         Boolean(disk?.ExpandTo) && h('small', {}, 'its file system grows when it is mounted for writing'),
       ],
     ],

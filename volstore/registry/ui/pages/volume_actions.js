@@ -21,26 +21,32 @@ const b = (/** @type {string} */ text) => h('b', {}, text)
 
 /** @typedef {import('../answers.js').FactsView} Facts */
 
-/** @param {Volume} volume @param {Denials} denied @param {Facts | undefined} facts */
-export function volumeActions(volume, denied, facts, hasSnapshots = true, canDelete = true) {
+/**
+ * @param {Volume} volume @param {Denials} denied @param {Facts | undefined} facts
+ * @param {{hasDisk: boolean, hasSnapshots: boolean, canDelete?: boolean}} able `hasDisk`: a plugin can act on its disk.
+ */
+export function volumeActions(volume, denied, facts, { hasDisk, hasSnapshots, canDelete = true }) {
   const held = [volume.ReadClaims, volume.WriteClaims, volume.PastClaims].some((claims) => Object.keys(claims).length)
   const why = denied[LIFECYCLE] ?? ''
   const guarded = facts?.Protected ? 'It is protected: unprotect it first.' : ''
   return [
-    hasSnapshots && action('Take snapshot', why, () => takeSnapshot(volume)),
-    action('Grow', why, () => grow(volume)),
+    hasDisk && hasSnapshots && action('Take snapshot', why, () => takeSnapshot(volume)),
+    hasDisk && action('Grow', why, () => grow(volume)),
     action('Change', why, () => (location.hash = to(['register', volume.Namespace, volume.ID]))),
-    facts && action(facts.Protected ? 'Unprotect' : 'Protect', denied[WRITE] ?? '', () => protect(volume, facts)),
+    facts && action(facts.Protected ? 'Unprotect' : 'Protect', denied[WRITE] ?? '', () => protect(volume, facts, hasDisk)),
     action('Deregister', denied[WRITE] || guarded, () => deregister(volume, held)),
-    canDelete && action('Delete', why || guarded, () => destroy(volume, held, facts ? keepOf(facts) : ''), 'careful'),
+    hasDisk && canDelete && action('Delete', why || guarded, () => destroy(volume, held, facts ? keepOf(facts) : ''), 'careful'),
   ]
 }
 
-/** @param {Volume} volume @param {Facts} facts */
-function protect(volume, { Protected: lifts }) {
+/** What protection prevents. @param {boolean} hasDisk */
+export const removals = (hasDisk) => (hasDisk ? 'deleted, deregistered or reverted' : 'deregistered')
+
+/** @param {Volume} volume @param {Facts} facts @param {boolean} hasDisk */
+function protect(volume, { Protected: lifts }, hasDisk) {
   confirm({
     title: `${lifts ? 'Unprotect' : 'Protect'} ${volume.ID}?`,
-    consequence: [`The volume can${lifts ? '' : '’t'} be deleted, deregistered or reverted then.`],
+    consequence: [`The volume can${lifts ? '' : '’t'} be ${removals(hasDisk)} then.`],
     does: lifts ? 'Lift the protection' : 'Protect it',
     danger: lifts,
     about: sameVolume(volume),
@@ -119,7 +125,7 @@ export function claimActions(volume, claim, denied, holder) {
             holder ? b(holder) : ['allocation ', b(short(claim.AllocationID)), ' on node ', b(node)],
             ' ends, and another may mount the volume at once.',
           ],
-          'Where volstore’s own node agent runs, it unmounts the volume first. Elsewhere make sure that nothing writes to it any more: two writers destroy a file system.',
+          named ? 'First make sure that its holder has stopped writing: two writers destroy a file system.' : 'Where volstore’s own node agent runs, it unmounts the volume first. Elsewhere make sure that nothing writes to it any more: two writers destroy a file system.',
         ],
         options: named ? [] : [FORCE],
         does: named ? 'Take it away' : 'Release it',

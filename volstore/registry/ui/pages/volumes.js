@@ -8,7 +8,7 @@ import { attempt, get, session } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { action } from '../parts/action.js'
-import { lastIndex } from '../parts/cluster.js'
+import { isAlone, lastIndex } from '../parts/cluster.js'
 import { LONGEST_SEARCH } from '../parts/listing.js'
 import {
   chip,
@@ -95,7 +95,7 @@ async function load({ query }, signal) {
   if (page > last) adjust(to(['volumes'], { ...query, page: last > 1 ? last : '' }))
   signal.throwIfAborted()
   const counts = (untroubled ?? found).Counts
-  const counting = !filters.search && counts.All > 0 && counts.All <= MOST_COUNTED
+  const counting = !isAlone && !filters.search && counts.All > 0 && counts.All <= MOST_COUNTED
   /** @param {Record<string, string>} filter */
   const count = async (filter) => (counting ? (await attempt(find(filter))).value?.Total : undefined)
   const searched = namespace === '*' ? offered.namespaces : [namespace]
@@ -160,7 +160,7 @@ const COLUMNS = [
   },
   { name: 'State', always: true, width: '15%', cell: stateCell },
   { name: 'Holder', sort: 'claims', width: '18%', cell: holder, wide: 1 },
-  { name: 'Class', width: '10.5%', cell: (volume) => classCell(volume), wide: 1 },
+  { name: 'Class', ofHosts: true, width: '10.5%', cell: (volume) => classCell(volume), wide: 1 },
   {
     name: 'Size',
     sort: 'capacity',
@@ -170,9 +170,9 @@ const COLUMNS = [
       sizeOf(volume) ? [sizeOf(volume), !volume.CapacityKnown && h('small', {}, 'requested')] : dash(),
     wide: 1,
   },
-  { name: 'Use', width: '100px', cell: (volume) => use(volume) || dash(), wide: 1 },
-  { name: 'Last snapshot', right: true, width: '120px', cell: (volume) => lastSnapshot(volume), wide: 2 },
-  { name: 'Last backup', right: true, width: '110px', cell: (volume) => lastBackup(volume), wide: 3 },
+  { name: 'Use', ofHosts: true, width: '100px', cell: (volume) => use(volume) || dash(), wide: 1 },
+  { name: 'Last snapshot', ofHosts: true, right: true, width: '120px', cell: (volume) => lastSnapshot(volume), wide: 2 },
+  { name: 'Last backup', ofHosts: true, right: true, width: '110px', cell: (volume) => lastBackup(volume), wide: 3 },
   {
     name: 'Plugin',
     sort: 'plugin',
@@ -258,13 +258,14 @@ function draw({ found, counts, troubles, namespaces, plugins, classes, denied, r
   const narrowed = Object.keys(query).some((name) => ![...ARRANGING, 'state', 'trouble', 'safety'].includes(name))
   const filters = ['class', 'namespace', 'plugin_id', 'access_mode'].filter((name) => query[name]).length
   const rare = RARE[query.safety ?? '']
+  const registering = to(['register'], { namespace: query.namespace })
   const asOptions = (/** @type {string[]} */ names) => names.map((name) => [name, name])
   return [
     head(
       'Volumes',
       summary(counts, troubles, narrowed),
-      !denied && h('a', { class: 'button wide1', href: to(['register']) }, 'Register'),
-      action('Create volume', denied, () => create({ namespace: query.namespace, volumeClass: query.class }), 'main'),
+      !denied && h('a', { class: isAlone ? 'button main' : 'button wide1', href: registering }, 'Register'),
+      !isAlone && action('Create volume', denied, () => create({ namespace: query.namespace, volumeClass: query.class }), 'main'),
     ),
     h(
       'div',
@@ -288,7 +289,7 @@ function draw({ found, counts, troubles, namespaces, plugins, classes, denied, r
         { type: 'button', class: 'narrow', 'aria-expanded': String(filtersOpen), onclick: toggleFilters },
         filters ? `Filters (${filters})` : 'Filters',
       ),
-      chosen('Class', 'class', asOptions(classes)),
+      !isAlone && chosen('Class', 'class', asOptions(classes)),
       chosen('Namespace', 'namespace', asOptions(namespaces)),
       chosen('Plugin', 'plugin_id', asOptions(plugins)),
       chosen(
@@ -325,8 +326,8 @@ function draw({ found, counts, troubles, namespaces, plugins, classes, denied, r
       : none(narrowed || counts.All > 0),
     found.Volumes.length > 0 && pager(address, page, PAGE, found.Total),
     selectionBar(selected.rows, denied, readOnly),
-    !denied &&
-      h('p', { class: 'narrow', key: 'register' }, h('a', { href: to(['register']) }, 'Register a disk that exists')),
+    !denied && !isAlone &&
+      h('p', { class: 'narrow', key: 'register' }, h('a', { href: registering }, 'Register a disk that exists')),
   ]
 
   /** @param {Record<string, string>} change */
@@ -374,18 +375,27 @@ function toggleFilters() {
   redraw()
 }
 
-/**
- * @param {Counts} counts @param {Troubles} troubles
- * @returns {[string, Partial<typeof UNFILTERED>, number | undefined][]}
- */
+/** @typedef {[string, Partial<typeof UNFILTERED>, number | undefined]} Chip A label, a filter and a count. */
+
+/** @param {Counts} counts @param {Troubles} troubles @returns {Chip[]} */
 const states = (counts, troubles) => [
   ['All', {}, counts.All],
+  ...(isAlone ? [] : risks(troubles)),
+  ['In use', { state: 'in-use' }, counts.InUse],
+  ['Free', { state: 'free' }, counts.Free],
+  ...(isAlone ? [] : obstacles(counts)),
+]
+
+/** @param {Troubles} troubles @returns {Chip[]} */
+const risks = (troubles) => [
   ['Stuck', { trouble: 'stuck' }, troubles.stuck],
   ['Lacking a copy', { safety: 'lacks-copy' }, troubles.lacking],
   ['No recent backup', { safety: 'no-backup' }, troubles.unsaved],
   ['Nearly full', { trouble: 'full' }, troubles.full],
-  ['In use', { state: 'in-use' }, counts.InUse],
-  ['Free', { state: 'free' }, counts.Free],
+]
+
+/** @param {Counts} counts @returns {Chip[]} */
+const obstacles = (counts) => [
   ['Being released', { state: 'releasing' }, counts.Releasing],
   ['Can’t be mounted', { state: 'unschedulable' }, counts.Unschedulable],
 ]
@@ -409,7 +419,6 @@ const none = (narrowed) =>
     ? nothing('No volume matches', h('a', { href: to(['volumes']) }, 'Show all volumes'))
     : nothing(
         'No volumes yet',
-        'Create one from a class, or register a disk that exists. ',
-        h('a', { href: to(['host-volumes']) }, 'Host volumes'),
-        ' have their own list.',
+        isAlone
+ ? 'Register a disk that exists.' : ['Create one from a class, or register a disk that exists. ', h('a', { href: to(['host-volumes']) }, 'Host volumes'), ' have their own list.'],
       )

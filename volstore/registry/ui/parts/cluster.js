@@ -48,6 +48,8 @@ const parsed = (list) => new Map([...list.matchAll(/(\S+)=(\S+)/g)].map(([, name
 let members = parsed(document.documentElement.dataset.members ?? '')
 /** The names and addresses of the other members that were up at the last look. @type {[string, string][]} */
 let living = []
+/** Whether the registry is alone. The console then has nothing about hosts, copies, snapshots or failover. */
+export let isAlone = document.documentElement.dataset.alone === 'true'
 /** The member that is asked. */
 let asked = location.host
 let index = -1
@@ -99,7 +101,7 @@ export async function watchCluster(tell) {
         lookAround()
       }
       const said = words
-      words = memberWords() + amiss() + waysOn()
+      words = memberWords() + amiss() + waysOn() + isAlone
       const urgent = before !== -1 && present !== presence()
       present = presence()
       const changed = urgent || (before !== -1 && (before !== index || were !== memberWords()))
@@ -150,6 +152,7 @@ async function leaveSilent() {
 async function lookAround() {
   const list = await api.listMembers(inTime())
   if (list) members = parsed(list)
+  if (contact.led) isAlone = (await api.attempt(api.get('status/alone', {}, inTime()))).value ?? isAlone
   const troubled = contact.lostSince > 0 || !contact.led
   const better = (troubled ? hosts() : [location.host]).filter((host) => host !== asked)
   const [found, up] = await Promise.all([best(better), troubled ? membersThatAreUp() : []])

@@ -9,12 +9,12 @@
 /**
  * @template Row
  * @typedef {{title: string, path: string, answer: (rows: Row[]) => Child, key: (row: Row) => string,
- *   columns: import('./table.js').Column<Row>[], search?: string[], query?: Record<string, string | boolean>,
- *   exact?: Record<string, string>, states?: Record<string, string>, empty: [string, ...Child[]], hint?: string, actions?: () => Child,
+ *   columns: import('./table.js').Column<Row>[], search?: string[] | true, query?: Record<string, string | boolean>,
+ *   exact?: Record<string, string>, states?: Record<string, string>, empty: [string, ...Child[]], hint?: string, actions?: (rows: Row[]) => Child,
  *   from?: string, kind?: string, fades?: boolean, above?: (rows: Row[], signal: AbortSignal) => Promise<() => Child>,
  *   completed?: (rows: any[], signal: AbortSignal) => Promise<Row[]>}} List
  *   `path` is the page's own, and the API's unless `from` is; `completed` adds to rows what other requests know;
- *   `search`: the fields in which a text is looked for; `states`: by what is said
+ *   `search`: the fields in which a text is looked for, or true if the API has the parameter `search`; `states`: by what is said
  *   of rows, the expression that takes those; `empty`: what is said where there is nothing.
  *   `exact`: the API's parameters that a link may set, with their labels. `answer` sums up the rows of one page.
  *   `above` loads what is shown above the list.
@@ -40,10 +40,10 @@ export function listing(list) {
 
   /** @param {Address} at @param {AbortSignal} signal */
   async function load({ query }, signal) {
-    const both = [filter(search, query.search), states[query.state ?? '']].filter(Boolean)
+    const both = [search !== true && filter(search, query.search), states[query.state ?? '']].filter(Boolean)
     const only = Object.fromEntries(exact.flatMap(([name]) => (query[name] ? [[name, query[name]]] : [])))
     const { value, next } = await ask(list.from ?? path, {
-      query: { ...always, ...only, per_page: PAGE, next_token: query.from, filter: both.join(' and ') },
+      query: { ...always, ...only, search: search === true && query.search, per_page: PAGE, next_token: query.from, filter: both.join(' and ') },
       signal,
     })
     // The rows of a later page may be gone, while the first page still has some.
@@ -59,9 +59,9 @@ export function listing(list) {
     const narrowed = query.search || query.state || set.length > 0
     const summary = next || query.from ? ['On this page: ', answer(rows), next && ' More follow.'] : answer(rows)
     return [
-      head(title, rows.length || narrowed ? summary : (hint ?? ''), actions?.()),
+      head(title, rows.length ? summary : narrowed ? '' : (hint ?? ''), actions?.(rows)),
       above?.(),
-      search.length > 0 &&
+      (search === true || search.length > 0) &&
         (rows.length > 0 || narrowed) &&
         searchField(title, query.search, (text) => adjust(address({ search: text, from: '' }))),
       set.length > 0 &&

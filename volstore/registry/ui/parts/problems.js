@@ -4,6 +4,7 @@ import { to } from '../address.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { capital, counted } from '../words.js'
+import { isAlone } from './cluster.js'
 import { withCode } from './pieces.js'
 
 /** @typedef {import('../answers.js').ProblemView} Problem */
@@ -108,7 +109,7 @@ function sentence(problem, linkedNode) {
     node && kind === 'host-down' && hasVolumes && link(to(['volumes'], { node_id: node }), 'Its volumes'),
     kind === 'plugin-unhealthy' && link(to(['volumes'], { plugin_id: plugin ?? '' }), 'Its volumes'),
     (kind === 'storage-leaked' || kind === 'operation-fails') && link(to(['operations']), 'Operations'),
-    /^(failover|fence)-/.test(kind ?? '') && link(to(['failover']), 'Failover'),
+    /^(failover|fence)-/.test(kind ?? '') && link(to(['failover']), isAlone ? 'Resume' : 'Failover'),
   ].filter(Boolean)
   // A server's problem may begin with the server's name, whose case must stay.
   const words = (kind === 'server' ? text : capital(text)).replace(NODE_ID, '($1)')

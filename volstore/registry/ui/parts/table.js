@@ -9,13 +9,14 @@ import { h, madeOf } from '../dom.js'
 import { icon } from '../icons.js'
 import { draw } from '../showing.js'
 import { grouped } from '../words.js'
+import { isAlone } from './cluster.js'
 
 /**
  * `sort`: the server's name of this order. `wide`: shown from a width on: 1 tablets, 3 laptops, 2 desks.
- * `hidden`: only if chosen.
+ * `hidden`: only if chosen. `ofHosts`: a registry alone doesn't have it.
  * @template Row
  * @typedef {{name: string, cell: (row: Row) => Child, sort?: string, right?: boolean, wide?: number, always?: boolean,
- *   hidden?: boolean, buttons?: boolean, width?: string}} Column
+ *   hidden?: boolean, ofHosts?: boolean, buttons?: boolean, width?: string}} Column
  */
 
 /**
@@ -27,8 +28,12 @@ import { grouped } from '../words.js'
  *   row into `selection.rows` under its key.
  */
 
-/** The names of the columns that are shown. @param {Column<any>[]} columns @param {string | undefined} chosen */
-function shownOf(columns, chosen) {
+/** @param {Column<any>[]} all */
+const useful = (all) => all.filter((column) => !(isAlone && column.ofHosts))
+
+/** The columns that are shown. @param {Column<any>[]} all @param {string | undefined} chosen */
+function shownOf(all, chosen) {
+  const columns = useful(all)
   if (!chosen) return columns.filter((column) => !column.hidden)
   const names = chosen.split(',')
   return columns.filter((column) => column.always || names.includes(column.name))
@@ -43,7 +48,7 @@ export function table({ label, columns, rows, key, query = {}, address, kind, se
     'table',
     { 'aria-label': label, class: [query.columns && 'chosen', kind].filter(Boolean).join(' ') || null },
     h('thead', {}, h('tr', {}, checkbox('Select all on this page', rows), shown.map(heading))),
-    madeOf(h('tbody'), [rows, query.columns, rows.map(isSelected).join()], () =>
+    madeOf(h('tbody'), [rows, shown.length, query.columns, rows.map(isSelected).join()], () =>
       rows.map((row) =>
         h(
           'tr',
@@ -145,9 +150,10 @@ export function paged(all, size, { path, query }) {
 
 /**
  * The choice of columns.
- * @param {Column<any>[]} all @param {string | undefined} chosen @param {(chosen: string) => void} choose
+ * @param {Column<any>[]} given @param {string | undefined} chosen @param {(chosen: string) => void} choose
  */
-export function columns(all, chosen, choose) {
+export function columns(given, chosen, choose) {
+  const all = useful(given)
   const shown = shownOf(all, chosen)
   const usual = all.filter((column) => !column.hidden)
   return h(
