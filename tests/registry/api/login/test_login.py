@@ -93,7 +93,7 @@ async def test_a_browser_logs_in_and_gets_what_the_rules_say(api: Api, provider:
     asked = parse_qs(urlsplit(answer["AuthURL"]).query)
     assert (status, asked["scope"], asked["code_challenge_method"]) == (200, ["openid email"], ["S256"])
     status, token = await complete(api, browse(answer["AuthURL"]))
-    assert (status, token["Name"], token["Policies"]) == (200, "OIDC-sso", ["p-00000001"]), token
+    assert (status, token["Name"], token["Policies"]) == (200, "OIDC-sso of ann", ["p-00000001"]), token
     assert token["ExpirationTTL"] == "1h0m0s"
     assert (await api.get("/v1/volume/csi/of-default", **with_token(token["SecretID"])))[0] == 200
 
