@@ -99,9 +99,10 @@ def test_after_a_recovery_the_status_names_the_command_that_ends_the_lost_server
             site.kill(name)
         site.done("operator", "recover", "--yes", site.folder / "s1/data")
         site.done(*site.server("s1"))
-        cure = re.search(r"volstore node replace (-- s2 s3)", site.done("status"))
-        assert cure, site.done("status")
-        site.done("node", "replace", "--yes", *shlex.split(cure[1]))
+        cures = re.findall(r"`volstore (server remove -- s\d)`", site.done("status"))
+        assert set(cures) == {"server remove -- s2", "server remove -- s3"}, site.done("status")
+        for cure in dict.fromkeys(cures):
+            site.done(*shlex.split(cure))
         assert status_of(lost, "GET", "/v1/acl/tokens", {}) == 403
         assert site.client().get("/v1/operator/raft/configuration")["Former"] == []
         assert not [problem for problem in site.problems("s1") if "recovery" in problem]

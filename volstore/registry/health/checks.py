@@ -96,7 +96,9 @@ def _of_no_volume(seen: Seen, volume: Volume) -> Iterable[Problem]:
 
 
 def _of_sites(seen: Seen) -> Iterable[Problem]:
-    return (found._replace(text=with_resume_flag(seen.state, found.text)) for found in of_sites(seen.asked, seen.reports))
+    return (
+        found._replace(text=with_resume_flag(seen.state, found.text)) for found in of_sites(seen.asked, seen.reports)
+    )
 
 
 def _key(volume: Volume) -> Key:

@@ -56,6 +56,8 @@ _TOPOLOGY = re.compile(r"volume (\S+) can't be reached from node (\S+): its topo
 _NODE = re.compile(r"(?<!volstore )\bnode (\S+)(?!\S| \((?:up|down|agent stopped)\))")
 _NO_PLUGIN = re.compile(r"no CSI plugin named: (\S+) could be found")
 _NO_CONTROLLERS = re.compile(r"no healthy controllers for CSI plugin: (\S+)$")
+_NO_TARGET = re.compile(r"(?<= has no backup target): run volstore volume backup setup .*")
+_SAVES_ITSELF = ", and a registry alone can't read disks. To save the registry, see volstore operator backup --help"
 _HEARD = "a fence says that the host is off. Drain it, or repeat with force"
 _HEARD_LATELY = (
     "a fence says that the host is off. If it has only just gone off, repeat this once volstore node status shows it "
@@ -220,6 +222,7 @@ def for_people(state: State, text: str, namespace: str = "") -> str:
     text = _KEPT_HELP.sub("see volstore volume bin --help", text)
     text = _SERVICE_MOVE.sub("service", text)
     text = _NO_CONTROLLERS.sub(partial(_without_hosts, state), text)
+    text = _NO_TARGET.sub(lambda found: _SAVES_ITSELF if is_alone(state) else found[0], text)
     text = _MOVING.sub(moving, text)
     text = _FULL.sub(r"has reached the limit of plugin \2, which allows \1 volumes there: unmount one first", text)
     text = _TOPOLOGY.sub(lambda found: _unreachable(state, namespace, found[1], found[2]), text)

@@ -27,7 +27,7 @@ async def test_a_plugin_without_hosts_says_to_register_and_deregister_instead(ap
     for status, _, text in (created, deleted, await api.get("/v1/volumes/snapshot?plugin_id=bare")):
         assert status == 409
         assert "no healthy controllers for CSI plugin: bare; " in text
-        assert text.endswith("use volume register or volume deregister")
+        assert text.endswith("volume register or volume deregister, and for an entry of the bin, volume bin forget")
 
     # Once a host runs the plugin, a missing controller is an outage.
     node = {"CSIControllerPlugins": {"bare": {"Healthy": False, "RequiresControllerPlugin": True}}}

@@ -227,6 +227,6 @@ def test_without_agents_the_index_leaps_after_a_recovery_from_level_9_on(level, 
 def test_a_registry_without_agents_needs_only_a_resume_after_a_loss(lose: Lose) -> None:
     machine = lose(Machine().measured())
     (problem,) = of_registry(machine.state, NO_CLOCK)
-    assert problem.text.endswith("run volstore operator failover resume --after-restore")
+    assert problem.text.endswith("run volstore operator resume")
     machine.done(ResumeAfterRestore())
     assert not list(of_registry(machine.state, NO_CLOCK))

@@ -38,7 +38,7 @@ WAY_BACK = (
     "makes it a learner of the successor"
 )
 _ADD_ONE = (
-    ". To add a server, run `volstore setup token create --role server`, which prints the line for the new host. For "
+    ". To add a server, run `volstore setup token create --role server`, which prints the line for the new server. For "
     'pods and for clusters without join tokens, see "A lost disk" in docs/setups/recovery.md'
 )
 _MAKE_ROOM = ". Make room, but delete no file in the server's data directory"

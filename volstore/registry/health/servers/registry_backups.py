@@ -8,6 +8,7 @@ from volstore.registry.core.restores import pause
 from volstore.registry.core.state import State
 from volstore.registry.core.volume_backups import catalogue
 from volstore.registry.core.volumes.rows import Volume
+from volstore.registry.health.alone import is_alone
 from volstore.registry.health.census import Sorting
 from volstore.registry.health.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
 from volstore.registry.health.servers.status import ServerStatus
@@ -68,8 +69,8 @@ def without_backup(state: State, servers: Sequence[ServerStatus], now: float) ->
         key = state.oldest_volume()
     if key is not None:
         recent = "recent " if any(server.last_backup for server in servers) else ""
-        text = f"the registry has no {recent}backup, and volume {label(key)} has none of its own"
-        yield Problem(NO_REGISTRY_BACKUP, text)
+        unsaved = "" if is_alone(state) else f", and volume {label(key)} has none of its own"
+        yield Problem(NO_REGISTRY_BACKUP, f"the registry has no {recent}backup{unsaved}")
 
 
 def _is_saved(state: State, volume: Volume) -> bool:

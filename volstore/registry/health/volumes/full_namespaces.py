@@ -38,9 +38,6 @@ def further_advice(state: State, refused: Command, limit: int) -> str:
                 "with volstore volume bin forget ID"
             )
             if why := pause.reason(state):
-                advice += (
-                    f". None of them is forgotten unasked before {resume_command(state)}, "
-                    f"as {why}"
-                )
+                advice += f". None of them is forgotten unasked before {resume_command(state)}, as {why}"
             return advice
     return ""
