@@ -181,6 +181,7 @@ export interface ChangeView {
   Cause: string
   Failover: string
   Fields: FieldView[]
+  GapBefore: boolean
   Holder: string
   ID: string
   Incident: string
@@ -456,6 +457,7 @@ export interface FoundVolumeView {
   Namespace: string
   NodesExpected: number
   NodesHealthy: number
+  OnlyListed: boolean
   Overview: OverviewView | null
   PluginID: string
   Provider: string
@@ -539,7 +541,9 @@ export interface KeptVolumeView {
   Lost: boolean
   Meta?: Record<string, string>
   ModifyIndex: number
+  Name: string
   Namespace: string
+  OnlyListed: boolean
   OperationID: string
   PluginID: string
   Protected: boolean
@@ -712,6 +716,7 @@ export interface OverviewView {
   LastSnapshot: LastSnapshotView | null
   LocalTo: string
   Namespace: string
+  OnlyListed: boolean
   Protected: boolean
   Readers: number
   Size: number
@@ -749,6 +754,7 @@ export interface PluginItem {
   ModifyIndex: number
   NodesExpected: number
   NodesHealthy: number
+  OnlyListed: boolean
   Provider: string
   Schedulable: boolean
 }
@@ -769,6 +775,7 @@ export interface PluginView {
   Nodes: Record<string, FingerprintView>
   NodesExpected: number
   NodesHealthy: number
+  OnlyListed: boolean
   Provider: string
   Registered: boolean
   Schedulable: boolean
@@ -1099,6 +1106,16 @@ export interface VolumeScheduleView {
 export interface VolumeUsageView {
   Abnormal: ConditionView[]
   Usage: UsageView | null
+}
+
+export interface WaiterView {
+  Holder: string
+  Mode: string
+}
+
+export interface WaitersView {
+  Count: number
+  First: WaiterView[]
 }
 
 export interface WhoView {

@@ -38,6 +38,16 @@ let tokens = 0
 
 export const signedIn = () => token !== ''
 
+/** The tabs of this browser tell each other of a sign-out, with the token that it was about. */
+const signOuts = new BroadcastChannel('volstore-sign-outs')
+
+export const announceSignOut = () => signOuts.postMessage(token)
+
+/** @param {() => void} listener Called when another tab has signed out of this tab's token. */
+export function watchSignOuts(listener) {
+  signOuts.onmessage = ({ data }) => signedIn() && data === token && listener()
+}
+
 /** Changes with each token, so that a page never shows one token's data to the next. */
 export const session = () => tokens
 
@@ -126,22 +136,25 @@ async function send(url, secret, init) {
 }
 
 /**
- * Whether the server at `host` knows a leader. Every user may ask that, and a server answers at once. Throws an error
- * if it doesn't answer.
+ * The Raft address of the leader that the server at `host` knows, or undefined. Every user may ask that, and a server
+ * answers at once. Throws an error if it doesn't answer.
  * @param {string} host @param {AbortSignal} signal
  */
-export async function isLed(host, signal) {
-  const { response } = await send(`${baseOf(host)}status/leader`, token, { signal })
-  return response.status !== 503
+export async function leaderAt(host, signal) {
+  const { response, text } = await send(`${baseOf(host)}status/leader`, token, { signal })
+  return response.status === 503 ? undefined : text
 }
 
+/** @param {string} host @param {AbortSignal} signal */
+export const isLed = async (host, signal) => (await leaderAt(host, signal)) !== undefined
+
 /**
- * The members as the server in use lists them; '' if it doesn't. A proxy's page of HTML must not pass for the list,
- * because the members get the token.
- * @param {AbortSignal} signal
+ * The members or the leader's name, as the server in use gives them; '' if it doesn't. A proxy's page of HTML must not
+ * pass for the list of members, because the members get the token.
+ * @param {'members' | 'leader'} what @param {AbortSignal} signal
  */
-export async function listMembers(signal) {
-  const { value } = await attempt(send(`${base}../ui/members`, token, { signal }))
+export async function fromServer(what, signal) {
+  const { value } = await attempt(send(`${base}../ui/${what}`, token, { signal }))
   return value?.response.ok && value.isPlain ? value.text : ''
 }
 
@@ -206,7 +219,7 @@ export async function attempt(promise) {
 
 export const segment = encodeURIComponent
 
-/** @typedef {{led: boolean, node?: import('./answers.js').ServerStatus}} ClusterState */
+/** @typedef {{led: boolean, leader?: string, node?: import('./answers.js').ServerStatus}} ClusterState */
 /** @typedef {{events?: any[], whole?: boolean, lost?: string, refused?: boolean}} StreamMessage */
 
 const file = new URL('stream.js', import.meta.url).href

@@ -176,3 +176,8 @@ function update(there, next) {
   }
   Object.assign(old, { own, live })
 }
+
+/** If the element with the focus has gone, let the keyboard go on from the page, and not from the top of the frame. */
+export function keepFocus() {
+  if (document.activeElement === document.body) document.querySelector('main')?.focus({ preventScroll: true })
+}

@@ -27,7 +27,8 @@ open([
   { name: 'volumes', icon: 'volumes', title: 'Volumes', page: volumes, detail: volume },
   { name: 'bin', under: 'volumes', icon: 'bin', title: 'Bin', page: bin },
   {
-    name: 'host-volumes', ofHosts: true,
+    name: 'host-volumes',
+    ofHosts: true,
     under: 'volumes',
     icon: 'hostVolumes',
     title: 'Host volumes',
@@ -44,7 +45,8 @@ open([
   { name: 'holders', ofHosts: true, under: 'nodes', icon: 'holders', title: 'Who holds what', page: holders },
   { name: 'plugins', under: 'nodes', icon: 'plugins', title: 'Plugins', page: plugins, detail: plugin },
   {
-    name: 'allocations', ofHosts: true,
+    name: 'allocations',
+    ofHosts: true,
     under: 'nodes',
     unlisted: true,
     icon: 'allocations',

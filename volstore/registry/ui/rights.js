@@ -70,6 +70,15 @@ export async function lifecycleDenialAnywhere() {
   return lifecycleDenialInAll(namespaces.map((namespace) => namespace.Name))
 }
 
+/** The namespace in which a new volume's form begins: the first in which the token may make the volume. */
+export async function usualNamespace(wanted = 'default') {
+  if (wanted !== '*' && !(await lifecycleDenial(wanted))) return wanted
+  /** @type {{Name: string}[]} */
+  const namespaces = (await attempt(get('namespaces'))).value ?? []
+  for (const { Name: name } of namespaces) if (!(await lifecycleDenial(name))) return name
+  return 'default'
+}
+
 /**
  * Each row with `denied`: its namespace's `lifecycleDenial`.
  * @template {{Namespace: string}} Row @param {Row[]} rows

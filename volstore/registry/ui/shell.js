@@ -7,8 +7,8 @@
  */
 
 import { read, to } from './address.js'
-import { Refused, signedIn, watchVolumes } from './api.js'
-import { h, patch } from './dom.js'
+import { contact, passes, Refused, signedIn, watchVolumes } from './api.js'
+import { h, keepFocus, patch } from './dom.js'
 import { icon } from './icons.js'
 import { clusterStrip, isAlone, lostContact, watchCluster } from './parts/cluster.js'
 import { palette } from './parts/palette.js'
@@ -23,7 +23,7 @@ let menuOpen = false
 
 /** @param {Place[]} given */
 export async function open(given) {
-  begin(given, { draw: () => patch(root, frame()), failed: signedOutBy })
+  begin(given, { draw: drawFrame, failed: signedOutBy })
   learnAccess()
   addEventListener('keydown', keys)
   addEventListener('hashchange', ({ oldURL }) => {
@@ -47,14 +47,25 @@ const samePlace = (address, other) =>
   address.query.page === other.query.page &&
   address.query.from === other.query.from
 
+function drawFrame() {
+  const [focused, hadForm] = [document.activeElement, root.querySelector('#secret')]
+  patch(root, frame())
+  // The page of one object has that object's name as its heading.
+  const page = presentPage()
+  const title =
+    (at.path[1] && shown.data !== undefined && root.querySelector('h1')?.textContent) || (page && titleOf(page))
+  document.title = title ? `${visible(title)} · volstore` : 'volstore'
+  const form = root.querySelector('#secret')
+  if (form instanceof HTMLElement && !hadForm) form.focus()
+  else if (focused && !focused.isConnected) keepFocus()
+}
+
 function frame() {
   const page = presentPage()
-  const title = page && titleOf(page)
-  document.title = title ? `${visible(title)} · volstore` : 'volstore'
   return [
     h(
       'header',
-      { class: menuOpen ? 'side open' : 'side' },
+      { class: menuOpen ? 'side open' : 'side', onclick: chosen },
       h('a', { class: 'skip', href: location.hash || '#/', onclick: skip }, 'Skip to the page'),
       h('a', { class: 'brand', href: to([]) }, icon('volumes'), 'volstore'),
       access.open && h('a', { class: 'unguarded', href: to(['access']) }, icon('warn'), 'No access control'),
@@ -76,7 +87,13 @@ function frame() {
         },
         icon(menuOpen ? 'close' : 'menu'),
       ),
-      h('nav', { 'aria-label': 'Pages' }, offered().filter((place) => !place.under).map(navigation)),
+      h(
+        'nav',
+        { 'aria-label': 'Pages' },
+        offered()
+          .filter((place) => !place.under)
+          .map(navigation),
+      ),
       h('div', { class: 'foot' }, clusterStrip(), account()),
     ),
     h('main', { id: 'main', tabindex: '-1' }, lostContact(), notice(), tabs(), content(page)),
@@ -108,7 +125,13 @@ function tabs() {
   )
 }
 
-const needsSignIn = () => access.asking || (shown.error instanceof Refused && shown.error.status === 403 && !signedIn())
+/** In an outage, no server says whether a visitor may see a page. */
+function needsSignIn() {
+  if (access.asking) return true
+  if (access.open || signedIn()) return false
+  if (shown.error instanceof Refused && shown.error.status === 403) return true
+  return shown.data === undefined && (!contact.led || passes(shown.error))
+}
 
 /** @param {Place} place */
 function navigation(place) {
@@ -192,11 +215,20 @@ function look(theme) {
 /** @param {KeyboardEvent} event */
 function keys(event) {
   const typing = event.target instanceof Element && event.target.closest('input, textarea, select, dialog')
-  if ((event.ctrlKey || event.metaKey) && event.key.toLowerCase() === 'k') find()
+  if (event.key === 'Escape' && menuOpen) {
+    toggleMenu()
+    ;/** @type {HTMLElement | null} */ (root.querySelector('.burger'))?.focus()
+  } else if ((event.ctrlKey || event.metaKey) && event.key.toLowerCase() === 'k') find()
   else if (event.key === '/' && !typing)
     /** @type {HTMLElement | null} */ (document.querySelector('main [type=search]'))?.focus()
   else return
   event.preventDefault()
+}
+
+/** On a phone the menu covers the page, so each choice closes it. @param {Event} event */
+function chosen({ target }) {
+  const control = target instanceof Element && target.closest('a, button')
+  if (menuOpen && control && !control.matches('.burger')) toggleMenu()
 }
 
 function toggleMenu() {

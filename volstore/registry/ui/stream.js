@@ -146,7 +146,9 @@ function eventsOf(stream, line) {
   // An operation that is queued and begun by the same change never waited.
   const last = new Map(all.filter((event) => event.Topic === 'VolumeOperation').map((event) => [event.Key, event]))
   // A volume's own event says what has become of its facts.
-  const changed = new Set(all.filter((event) => event.Topic === 'CSIVolume').map((one) => `${one.Namespace}/${one.Key}`))
+  const changed = new Set(
+    all.filter((event) => event.Topic === 'CSIVolume').map((one) => `${one.Namespace}/${one.Key}`),
+  )
   const shown = all.filter((event) =>
     event.Topic === 'VolumeOperation'
       ? last.get(event.Key) === event

@@ -60,6 +60,8 @@ def test_every_endpoint_declares_its_rights() -> None:
         "listGroupClaims",
         "listStandbys",
         "listAclPolicies",
+        # The console needs this for its menu, before anybody has signed in.
+        "isAlone",
         # There is nothing to see.
         *(endpoint.name for endpoint in EMPTY_LISTS),
         "applyNodeMeta",

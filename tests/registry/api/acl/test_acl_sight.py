@@ -163,6 +163,8 @@ async def test_a_caller_that_has_no_right_is_refused_every_write_and_changes_not
     queries = {"detachVolume": "?node=n1", "leaveQueue": "?volume_id=v&run_id=r", "returnTicket": "?ticket_id=t"}
     queries["deleteVolumeBackups"] = "?all=true"
     query = queries.get(endpoint.name, "")
+    if endpoint.name == "listWaiters":  # It only reads.
+        reader = client(api, 2, 'namespace "*" { capabilities = ["csi-list-volume"] }')
     tables = [table.sum for table in api.registry.state._tables()]
     for options, refusal in (({}, DENIED), (with_token("unknown"), NOT_FOUND), (with_token(reader), DENIED)):
         status, _, text = await api.do(method, path + query, json=BODIES.get(endpoint.name), **options)

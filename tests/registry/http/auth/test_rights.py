@@ -103,7 +103,7 @@ ADMITTED = [
     (LISTS | OWN_NODE, "listVolumes listVolumeNames"),
     (READS | OWN_NODE, "readVolumeSummary"),
     (READS, "readVolumeCopies readVolumeFailover readVolumeHistory readVolumeOverview readVolumeProblems"),
-    (READS, "readVolumeService readVolumeUsage readVolumeSafety readVolumeFacts readTotalUsage"),
+    (READS, "readVolumeService readVolumeUsage readVolumeSafety readVolumeFacts readTotalUsage listWaiters"),
     (READS, "listVolumeCopies listVolumeDetails listVolumeHistory listVolumeIncidents listVolumeOverviews"),
     (MOUNTS, "waitForTurn"),
     (READS, "readNamedClaim listVolumeServices listVolumeFacts listVolumeFailover"),

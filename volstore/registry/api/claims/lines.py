@@ -41,6 +41,7 @@ class Ticket(NamedTuple):
 @dataclass(eq=False, slots=True)
 class _Waiter:
     ticket: Ticket
+    claim: named.ClaimByName
     is_first: asyncio.Event = field(default_factory=asyncio.Event)
 
 
@@ -72,13 +73,18 @@ class Lines:
     def draw(self, state: State) -> Ticket:
         return Ticket(state.index, next(self._numbers))
 
+    def waiting_for(self, volume: Volume) -> list[named.ClaimByName]:
+        """List the claims that wait for this volume, in their order. Those for other names of its disk are left out."""
+        line, key = self._lines.get(disk_of(volume)), (volume.namespace, volume.id)
+        return [one.claim for one in (line.waiters if line else ()) if (one.claim.namespace, one.claim.id) == key]
+
     async def turn(self, registry: http.Registry, claim: named.ClaimByName, ticket: Ticket, until: float) -> str:
         """Wait for the turn of this claim, at most until that time of the event loop. Returns "" if the turn has come,
         and otherwise what is in the way. Raises Refused if waiting can't help, and NoLeader if the server stops."""
         _check(registry.state, claim)
         volume = registry.state.volume(claim.namespace, claim.id)
         assert volume is not None
-        with self._joined(disk := disk_of(volume), ticket) as (line, waiter):
+        with self._joined(disk := disk_of(volume), _Waiter(ticket, claim)) as (line, waiter):
             while True:
                 found, is_first = _check(registry.state, claim), line.waiters[0] is waiter
                 is_offered = line.has_open_turn(registry.state)
@@ -101,8 +107,8 @@ class Lines:
                     await _until_first(waiter, until)
 
     @contextmanager
-    def _joined(self, disk: http.Topic, ticket: Ticket) -> Iterator[tuple[_Line, _Waiter]]:
-        line, waiter = self._lines.setdefault(disk, _Line()), _Waiter(ticket)
+    def _joined(self, disk: http.Topic, waiter: _Waiter) -> Iterator[tuple[_Line, _Waiter]]:
+        line = self._lines.setdefault(disk, _Line())
         insort(line.waiters, waiter, key=lambda one: one.ticket)
         try:
             yield line, waiter

@@ -1,4 +1,5 @@
-"""The two requests that make a named claim a lock: one waits for a turn to claim, and one for the end of a claim."""
+"""The two requests that make a named claim a lock: one waits for a turn to claim, and one for the end of a claim. A
+third request shows who waits."""
 
 import asyncio
 import re
@@ -20,6 +21,7 @@ from volstore.registry.http.errors import ApiError
 
 LONGEST_WAIT = 50.0
 """A request for a turn is answered after so many seconds at the latest, before its forwarding would time out."""
+_MOST_LISTED = 100
 _MODES = {"": WRITE, "write": WRITE, "read": READ}
 _TICKET = re.compile(r"([0-9]{1,20})-([0-9]{1,20})").fullmatch
 _HOLDER = http.Parameter("holder", "The holder's name.", required=True)
@@ -65,6 +67,30 @@ def _holder(call: http.Call) -> str:
     if not (holder := call.query.text(_HOLDER.name)):
         raise ApiError(400, "validation: missing holder: give the name under which you claim")
     return holder
+
+
+class WaiterView(View):
+    """A program that waits for a named claim. `Mode` is read or write."""
+
+    holder: str
+    mode: str
+
+
+class WaitersView(View):
+    """`Count` programs wait for a volume. `First` has the first 100, in the order of their turns."""
+
+    count: int
+    first: list[WaiterView]
+
+
+async def _waiters(call: http.Call) -> http.Reply:
+    await call.barrier()
+    volume = call.service.registry.state.volume(call.query.namespace, call.path_id(MISSING_ID))
+    if volume is None:
+        raise ApiError(404, "volume not found")
+    claims = call.service.caches.of(Lines).waiting_for(volume)
+    first = [WaiterView(claim.holder, "read" if claim.mode == READ else "write") for claim in claims[:_MOST_LISTED]]
+    return http.Reply(json=http.Json(encode(WaitersView(len(claims), first))))
 
 
 class HeldView(View):
@@ -115,6 +141,17 @@ TURN = http.Admin(
     statuses=(404, 409),
     patient=True,
     reply=_turn,
+)
+WAITERS = http.Admin(
+    route="GET /v1/volume/csi/{id}/waiters",
+    name="listWaiters",
+    need=http.Need(http.READ_VOLUME),
+    summary="The programs that wait in line for a named claim",
+    answer=WaitersView,
+    parameters=(http.NAMESPACE,),
+    statuses=(404,),
+    on_leader=True,
+    reply=_waiters,
 )
 IS_HELD = http.Read(
     route="GET /v1/volume/csi/{id}/claim",

@@ -25,8 +25,8 @@ import { short } from '../words.js'
 const ASKED = [
   ['csi-list-volume', 'list volumes'],
   ['csi-read-volume', 'read a volume'],
-  ['csi-write-volume', 'create, change, snapshot and delete volumes'],
-  ['csi-mount-volume', 'claim, release and detach volumes'],
+  ['csi-write-volume', 'add, change and remove volumes'],
+  ['csi-mount-volume', 'claim and release volumes'],
   ['read-job', 'see allocations'],
   ['plugin:read', 'see plugins'],
   ['node:read', 'see nodes'],
@@ -156,7 +156,9 @@ function tester(tokens, { query }) {
     h(
       'select',
       { 'aria-label': 'What', value: query.capability ?? 'csi-read-volume', onchange: set('capability') },
-      ASKED.filter(([name = '']) => !(isAlone && OF_HOSTS.includes(name))).map(([name, words]) => h('option', { value: name }, words)),
+      ASKED.filter(([name = '']) => !(isAlone && OF_HOSTS.includes(name))).map(([name, words]) =>
+        h('option', { value: name }, words),
+      ),
     ),
     h('input', {
       'aria-label': 'Namespace',
@@ -198,7 +200,9 @@ const named = (title, rows, row) =>
 
 /** Any other token sees only its own policies and roles. @param {string} title */
 const none = (title) =>
-  access.management ? 'None yet.' : `Your token has no ${title.toLowerCase()}, and only a management token may list the others.`
+  access.management
+    ? 'None yet.'
+    : `Your token has no ${title.toLowerCase()}, and only a management token may list the others.`
 
 /** A name that opens its rules. @param {Named} row @param {Address} at @param {Data['opened']} opened */
 function policy({ Name: name, Description: about }, { query }, { value, error }) {

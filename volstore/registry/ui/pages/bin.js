@@ -84,7 +84,9 @@ function forget(rows) {
       h(
         'ul',
         { class: 'outcomes', tabindex: '0', 'aria-label': 'Volumes' },
-        rows.map((row) => h('li', {}, h('span', {}, namespaceTag(row.Namespace), row.ID), h('code', {}, row.ExternalID))),
+        rows.map((row) =>
+          h('li', {}, h('span', {}, namespaceTag(row.Namespace), row.ID), h('code', {}, row.ExternalID)),
+        ),
       ),
     ],
     does: 'Forget',
@@ -118,7 +120,8 @@ const actions = (row) =>
     { class: 'actions' },
     action('Restore', row.denied, () => restore(row)),
     canDelete(row)
- ? action('Delete', obstacle(row), () => destroy(row), 'careful') : action('Forget', obstacle(row), () => forget([row]), 'careful'),
+      ? action('Delete', obstacle(row), () => destroy(row), 'careful')
+      : action('Forget', obstacle(row), () => forget([row]), 'careful'),
   )
 
 /** @param {Row} row */
@@ -129,7 +132,11 @@ function fate(row) {
   return stateOf({
     tone: row.Error || row.Damaged ? 'warn' : 'idle',
     word: row.InBin ? 'In the bin' : 'Kept',
-    why: [row.DestroyTime ? when : `stays until you ${canDelete(row) ? 'delete' : 'forget'} it`, row.Error, row.Damaged && DAMAGED]
+    why: [
+      row.DestroyTime ? when : `stays until you ${canDelete(row) ? 'delete' : 'forget'} it`,
+      row.Error,
+      row.Damaged && DAMAGED,
+    ]
       .filter(Boolean)
       .join('. '),
   })
@@ -155,8 +162,7 @@ export const bin = listing({
   actions: forgetShown,
   completed: withDenials,
   key: keyOf,
-  answer: (rows) =>
-    `${counted(rows.length, 'volume')} can be restored, the newest first.`,
+  answer: (rows) => `${counted(rows.length, 'volume')} can be restored, the newest first.`,
   columns: [
     {
       name: 'Volume',
@@ -171,7 +177,10 @@ export const bin = listing({
     { name: 'Disk', wide: 1, cell: (row) => [h('code', {}, row.ExternalID), h('small', {}, row.PluginID)] },
     { name: 'Actions', buttons: true, cell: actions },
   ],
-  empty: ['The bin is empty', 'A volume that leaves the registry can be restored from here, as long as its disk exists.'],
+  empty: [
+    'The bin is empty',
+    'A volume that leaves the registry can be restored from here, as long as its disk exists.',
+  ],
 })
 
 /** @param {string} namespace @param {string} id @param {AbortSignal} signal @returns {Promise<Row[]>} */

@@ -8,9 +8,10 @@
 
 import { attempt, get, segment } from '../api.js'
 import { h, patch } from '../dom.js'
-import { action, confirm, inWords, isUnderWay, modal, POLL_INTERVAL } from '../parts/action.js'
+import { action, confirm, isUnderWay, modal, POLL_INTERVAL } from '../parts/action.js'
 import { OWN, sameVolume, writeIf } from '../parts/conditions.js'
 import { namespaceTag, stateOf } from '../parts/pieces.js'
+import { inWords } from '../parts/refusals.js'
 import { draw, show } from '../showing.js'
 import { bytes, counted, period } from '../words.js'
 import { beginSnapshot, DESPITE_SNAPSHOTS, keepOf, snapshotName, timeInName } from './lifecycle_actions.js'
@@ -41,8 +42,10 @@ export const selectionBar = (selection, denied, readOnly) =>
     'div',
     { class: 'actions selection', key: 'selection', role: 'group', 'aria-label': 'Selected volumes' },
     h('b', {}, `${selection.size} selected`),
-    hasDisks(selection) && [action('Take snapshots', denied, () => snapshot(selection)),
-    action('Set schedule', denied, () => schedule(selection))],
+    hasDisks(selection) && [
+      action('Take snapshots', denied, () => snapshot(selection)),
+      action('Set schedule', denied, () => schedule(selection)),
+    ],
     action('Protect', readOnly, () => protect(selection, true)),
     action('Unprotect', readOnly, () => protect(selection, false)),
     action('Deregister', readOnly, () => deregister(selection)),
@@ -146,7 +149,8 @@ async function timeInBin(volume) {
     ['', '/facts', '/disk'].map((part) => get(pathOf(volume) + part, query)),
   )
   if (present.ExternalID !== volume.ExternalID) throw new Error('It has another disk than when you selected it.')
-  if (volume.OnlyListed || disk.CanDelete === false) throw new Error('Its plugin can’t delete its disk. Deregister it instead.')
+  if (volume.OnlyListed || disk.CanDelete === false)
+    throw new Error('Its plugin can’t delete its disk. Deregister it instead.')
   if (facts.Protected) throw new Error('It is protected.')
   if ([present.ReadClaims, present.WriteClaims, present.PastClaims].some((claims) => Object.keys(claims).length)) {
     throw new Error('It is in use.')

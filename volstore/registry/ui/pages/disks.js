@@ -12,6 +12,8 @@ import { attempt, get } from '../api.js'
 export async function ownersOf({ PluginID: plugin, ExternalID: disk }, signal) {
   if (!plugin || !disk) return {}
   const query = { namespace: '*', plugin, external_id: disk }
-  const [found, kept] = await Promise.all(['find', 'kept'].map((list) => attempt(get(`volumes/${list}`, query, signal))))
+  const [found, kept] = await Promise.all(
+    ['find', 'kept'].map((list) => attempt(get(`volumes/${list}`, query, signal))),
+  )
   return { registered: found.value?.Volumes[0], kept: kept.value?.[0] }
 }

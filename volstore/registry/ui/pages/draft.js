@@ -150,13 +150,17 @@ export class Draft {
     for (const name of this.edited()) {
       const text = this.text(name)
       if (TEXTS.includes(name)) made[name] = text.trim()
-      else if (MAPS.includes(name)) made[name] = Object.fromEntries([...this.unshown(name), ...entriesOf(text, base[name])])
+      else if (MAPS.includes(name))
+        made[name] = Object.fromEntries([...this.unshown(name), ...entriesOf(text, base[name])])
       else if (name === 'Capacity') made.Capacity = text.trim() && !sizeFault(text) ? parseSize(text) : 0
       else if (name === 'FSType') made.MountOptions = { ...made.MountOptions, FSType: text.trim() }
       else if (name === 'MountFlags')
         made.MountOptions = { ...made.MountOptions, MountFlags: filledLines(text).map((flag) => flag.trim()) }
       else {
-        made.RequestedCapabilities = modesOf(text).map(([AccessMode, AttachmentMode]) => ({ AccessMode, AttachmentMode }))
+        made.RequestedCapabilities = modesOf(text).map(([AccessMode, AttachmentMode]) => ({
+          AccessMode,
+          AttachmentMode,
+        }))
         delete made.AccessMode
         delete made.AttachmentMode
       }
@@ -225,4 +229,6 @@ const CHECKS = {
 
 /** The fields in which two readings of a volume differ. @param {Volume} one @param {Volume} other */
 export const differences = (one, other) =>
-  [...REPEATED.split(' '), 'Meta', 'Parameters', 'Capacity'].filter((name) => JSON.stringify(one[name]) !== JSON.stringify(other[name]))
+  [...REPEATED.split(' '), 'Meta', 'Parameters', 'Capacity'].filter(
+    (name) => JSON.stringify(one[name]) !== JSON.stringify(other[name]),
+  )

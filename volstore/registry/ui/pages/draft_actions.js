@@ -3,8 +3,10 @@
 import { to, volumeAddress } from '../address.js'
 import { attempt, get, Refused, segment } from '../api.js'
 import { h } from '../dom.js'
-import { confirm, isOutdated } from '../parts/action.js'
+import { confirm } from '../parts/action.js'
 import { OWN } from '../parts/conditions.js'
+import { inWords, isOutdated } from '../parts/refusals.js'
+import { draw } from '../showing.js'
 import { counted } from '../words.js'
 import { ownersOf } from './disks.js'
 import { differences, textOf } from './draft.js'
@@ -28,7 +30,7 @@ export const LABELS = {
 }
 
 /** @param {string[]} names */
-const inWords = (names) => names.map((name) => LABELS[name] ?? name).join(' and ')
+const listed = (names) => names.map((name) => LABELS[name] ?? name).join(' and ')
 
 /** @param {Volume} volume */
 const placeOf = (volume) => ({ Namespace: volume.Namespace || 'default', ID: volume.ID })
@@ -89,9 +91,15 @@ function placed(draft, error) {
   const words = error.message.replace(/"[^"]*"/g, '').replaceAll(` ${draft.text('ID')}:`, '')
   const shown = NAMED.filter(([name]) => document.getElementById(name))
   const [name] = shown.find(([, pattern]) => pattern.test(words)) ?? []
-  if (name) draft.refusals[name] = error.message.replace(/^validation: |^volume exists: .*? in this way: /, '')
-  return name !== undefined
+  if (!name) return false
+  draft.refusals[name] = inWords(error)
+  draw()
+  // The dialog gives the focus back to its button when it closes.
+  document.querySelector('dialog')?.addEventListener('close', focusFault)
+  return true
 }
+
+export const focusFault = () => /** @type {HTMLElement | null} */ (document.querySelector('[aria-invalid]'))?.focus()
 
 /**
  * @param {Volume[]} volumes @param {DiskWarning[]} warnings @param {Draft | undefined} draft The form, unless a file has
@@ -135,13 +143,13 @@ async function taken(volumes) {
 export function askToChange(draft, done) {
   const place = placeOf(draft.volume())
   const edited = [...new Set([...draft.edited(), ...(draft.dropsSecrets ? ['Secrets'] : [])])]
-  const secrets = draft.text('Secrets').trim() ? 'The new secrets replace all present ones.' : 'Its secrets are removed.'
+  const secrets = draft.text('Secrets').trim()
+    ? 'The new secrets replace all present ones.'
+    : 'Its secrets are removed.'
   confirm({
     title: `Change ${place.ID}?`,
     consequence: [
-      edited.length
-        ? `You have changed: ${inWords(edited)}.`
-        : 'You have changed nothing.',
+      edited.length ? `You have changed: ${listed(edited)}.` : 'You have changed nothing.',
       edited.includes('Secrets') ? secrets : 'Its secrets stay.',
       'No disk is made or changed.',
     ],
@@ -151,7 +159,12 @@ export function askToChange(draft, done) {
     act: async (_, write) => {
       // The body is a single volume, which is the form that even a server with strict_register takes for a change.
       const send = () => {
-        const query = { namespace: place.Namespace, keep_secrets: !draft.dropsSecrets, empty_removes: true, cas: draft.registered?.ModifyIndex }
+        const query = {
+          namespace: place.Namespace,
+          keep_secrets: !draft.dropsSecrets,
+          empty_removes: true,
+          cas: draft.registered?.ModifyIndex,
+        }
         return attempt(write(`volume/csi/${segment(place.ID)}`, { method: 'PUT', query, body: draft.volume() }))
       }
       let { error } = await send()
@@ -183,9 +196,9 @@ async function catchUp(draft) {
   if (!changed.length && !draft.dropsSecrets && !edited.includes('Secrets') && !edited.includes('MountFlags')) return
   const both = edited.filter((name) => textOf(before, name) !== textOf(now, name))
   throw new Error(
-    `Somebody has just changed ${changed.length ? inWords(changed) : 'or claimed this volume'}. ` +
+    `Somebody has just changed ${changed.length ? listed(changed) : 'or claimed this volume'}. ` +
       both
-        .map((name) => `${inWords([name])} is now: ${textOf(now, name).replaceAll('\n', ', ') || 'empty'}. `)
+        .map((name) => `${listed([name])} is now: ${textOf(now, name).replaceAll('\n', ', ') || 'empty'}. `)
         .join('') +
       'Confirm again to write your changes over that; the fields and lines that you haven’t edited keep their new values.',
   )

@@ -4,7 +4,7 @@ import { present, to } from '../address.js'
 import { attempt, get, Refused, session, signedIn, streamed } from '../api.js'
 import { h, madeOf } from '../dom.js'
 import { icon } from '../icons.js'
-import { chip, chips, failure, head, namespaceTag, nothing } from '../parts/pieces.js'
+import { chip, chips, failure, head, namespaceTag, nothing, warning } from '../parts/pieces.js'
 import { searchField } from '../parts/listing.js'
 import { signedOutBy } from '../parts/session.js'
 import { clock } from '../parts/time_ago.js'
@@ -148,6 +148,8 @@ const TOPICS = {
 let seen = []
 let lost = ''
 let refused = false
+/** Whether the token may read no volume, so that the stream has only other topics. */
+let lacksVolumes = false
 /** The session whose events these are. */
 let following = -1
 /** The events that are shown while new ones wait. @type {Event[] | null} */
@@ -168,7 +170,9 @@ async function load(_, signal) {
   // Ask for a sign-in here: a refused stream shows no error page.
   if (!signedIn()) await get('volumes/find', { namespace: '*', per_page: 1 }, signal)
   const { fsm_index: index } = await get('operator/node', {}, signal).catch(() => ({ fsm_index: 0 }))
+  const { error } = await attempt(get('volumes/history', { namespace: '*', reverse: true, per_page: 1 }, signal))
   if (signal.aborted) return null
+  lacksVolumes = error instanceof Refused && error.status === 403
   following = session()
   streamed(index, (message) => {
     if (message.lost !== undefined) [lost, refused] = [message.lost, message.refused ?? false]
@@ -177,7 +181,9 @@ async function load(_, signal) {
     if (message.events) seen = [...message.events.toReversed(), ...(message.whole ? [] : seen)].slice(0, MOST)
     drawing ||= setTimeout(() => {
       drawing = 0
-      if (location.hash.startsWith('#/events')) follow({ changed: seen.some(lacksHistory), reworded: true })
+      if (!location.hash.startsWith('#/events')) return
+      // The first events don't wait for the page's rest.
+      follow({ changed: seen.some(lacksHistory), reworded: true, urgent: seen.every((event) => !event.change) })
     }, TOGETHER)
   })
   return null
@@ -224,6 +230,7 @@ function draw(_, { query }) {
           : 'Each change that you may see shows here at once, the newest first.',
       h('button', { type: 'button', onclick: hold }, held ? 'Resume' : 'Pause'),
     ),
+    lacksVolumes && warning('Your token may not read volumes, so their changes don’t show here.'),
     searchField('events', query.search, (search) => adjust(address({ search }))),
     chips(
       'Topic',
@@ -235,7 +242,7 @@ function draw(_, { query }) {
       ? h('ol', { class: 'card events', 'aria-label': counted(shown.length, 'event') }, shown.map(row))
       : seen.length
         ? nothing('No event is like that', h('a', { href: to(['events']) }, 'Show all'))
-        : nothing('Waiting for events', 'Register or claim a volume, and see it come.'),
+        : nothing('Waiting for events', !lacksVolumes && 'Register or claim a volume, and see it come.'),
     (held ?? seen).length >= MOST &&
       h(
         'p',

@@ -123,7 +123,9 @@ const SECOND_WRITER =
 /** @param {PausedDeletes} deletes */
 const resume = (deletes) =>
   confirm({
-    title: deletes.Reason ? `End the pause after the restore${isAlone ? '' : ', and resume failover'}?` : 'Resume failover?',
+    title: deletes.Reason
+      ? `End the pause after the restore${isAlone ? '' : ', and resume failover'}?`
+      : 'Resume failover?',
     consequence: [
       !isAlone && 'A host that is down now, and has an automatic volume with a standby, is powered off at once.',
       ...(deletes.Claims ? [SECOND_WRITER] : []),

@@ -8,6 +8,7 @@ import { attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { BadField, confirm, inField, tell, underNewName } from '../parts/action.js'
 import { ABSENT, same, sameVolume } from '../parts/conditions.js'
+import { usualNamespace } from '../rights.js'
 import { bytes, parseSize, period } from '../words.js'
 
 /** @typedef {import('../answers.js').AttachedVolumeView} Volume */
@@ -24,10 +25,11 @@ const doubtsOf = (snapshot) => (snapshot?.Inconsistent ? [b(`This snapshot is in
  * Create a volume from a class, empty or with a snapshot's content.
  * @param {{namespace?: string, volumeClass?: string, snapshot?: Snapshot}} given What the page already knows.
  */
-export async function create({ namespace = 'default', volumeClass, snapshot }) {
+export async function create({ namespace: wanted, volumeClass, snapshot }) {
   const title = snapshot ? `Create a volume from snapshot ${snapshot.Name}` : 'Create a volume'
   const where = { namespace: snapshot?.Namespace }
-  const [listed, namespaces, source] = await Promise.all([
+  const [namespace, listed, namespaces, source] = await Promise.all([
+    usualNamespace(wanted),
     attempt(get('classes', where)),
     attempt(get('namespaces')),
     snapshot && attempt(get(`${pathOf(snapshot.VolumeID)}/disk`, where)),

@@ -25,7 +25,7 @@ export function modeChoices(modes, fault, choose) {
   return h(
     'fieldset',
     { class: 'modes', key: 'Modes', id: 'Modes' },
-    h('legend', {}, 'May be used to'),
+    h('legend', {}, 'Access modes'),
     modes.map(row),
     fault,
     h('button', { type: 'button', key: 'add', onclick: add }, icon('plus'), 'Add a mode'),

@@ -3,7 +3,7 @@
 import { present, to } from '../address.js'
 import { segment } from '../api.js'
 import { h } from '../dom.js'
-import { action, confirm, underNewName } from '../parts/action.js'
+import { action, BadField, confirm, underNewName } from '../parts/action.js'
 import { ABSENT, same } from '../parts/conditions.js'
 import { listing } from '../parts/listing.js'
 import { signInFirst } from '../parts/session.js'
@@ -41,19 +41,23 @@ export const namespaces = listing({
   empty: ['No namespace that you may see', 'Ask for a policy that grants one.'],
 })
 
+const NAMES = 'A name has 1 to 128 letters, digits and hyphens.'
+
 function make() {
   confirm({
     title: 'Create a namespace',
     consequence: ['It begins empty, and who may do what in it is up to the policies that name it.'],
     fields: [
-      { name: 'Name', label: 'Name', needed: true },
+      { name: 'Name', label: 'Name', needed: true, hint: NAMES },
       { name: 'Description', label: 'Description' },
     ],
     does: 'Create',
     danger: false,
     about: ABSENT,
-    act: (chosen, write) =>
-      underNewName('Name', write('namespace', { method: 'PUT', body: chosen })),
+    act: async (chosen, write) => {
+      if (!/^[a-z\d-]{1,128}$/i.test(chosen.Name)) throw new BadField('Name', `“${chosen.Name}” is no valid name.`)
+      await underNewName('Name', write('namespace', { method: 'PUT', body: chosen }))
+    },
   })
 }
 

@@ -48,6 +48,9 @@ function nodeState(node, storage = node.Storage) {
     : { tone: 'ok', word: 'Ready' }
 }
 
+/** Whether the node takes no new volumes. @param {{Drain: boolean, SchedulingEligibility: string}} node */
+export const isClosed = (node) => node.Drain || node.SchedulingEligibility === 'ineligible'
+
 /** @param {NodeItem} node */
 function volumeCounts({ ID: id, Storage: storage }) {
   if (!storage?.Volumes && !storage?.HostVolumes) return dash()
@@ -76,7 +79,7 @@ export const nodes = listing({
   query: { storage: true },
   search: ['Name', 'ID', 'Datacenter'],
   states: {
-    Ready: 'Status == "ready"',
+    Ready: '(Status == "ready" and Drain == false and SchedulingEligibility != "ineligible")',
     Down: 'Status == "down"',
     'Draining or ineligible': '(Drain == true or SchedulingEligibility == "ineligible")',
   },
@@ -108,7 +111,12 @@ export const nodes = listing({
       cell: (node) => [node.Datacenter, node.NodePool !== 'default' && h('small', {}, `pool ${node.NodePool}`)],
     },
   ],
-  empty: ['No nodes yet', 'Each machine that mounts volumes is a node: see ', h('code', {}, 'volstore setup node --help'), '.'],
+  empty: [
+    'No nodes yet',
+    'Each machine that mounts volumes is a node: see ',
+    h('code', {}, 'volstore setup node --help'),
+    '.',
+  ],
 })
 
 /** @type {import('../showing.js').Page} */
@@ -315,10 +323,9 @@ export const mountState = (step, released, error) => ({
 function nodeActions(found, host, why) {
   const path = `node/${segment(found.ID)}`
   const name = found.Name || short(found.ID)
-  const closed = found.Drain || found.SchedulingEligibility === 'ineligible'
   return [
     linkButton('Its volumes', to(['volumes'], { node_id: found.ID }), 'volumes'),
-    closed
+    isClosed(found)
       ? action('End the drain', why, () =>
           confirm({
             title: `Let ${name} have volumes again?`,

@@ -3,7 +3,7 @@
 import { to, volumeAddress } from '../address.js'
 import { attempt, contact, get, Refused } from '../api.js'
 import { h } from '../dom.js'
-import { isAlone, lastIndex } from '../parts/cluster.js'
+import { goneMembers, isAlone, lastIndex } from '../parts/cluster.js'
 import { brokenPart, failure, figure, head, nothing, rest, section, some, stateOf } from '../parts/pieces.js'
 import { byCause, isNotice, isRest, problemList } from '../parts/problems.js'
 import { failedOver, isSafe, safetyFigures } from '../parts/safety.js'
@@ -13,6 +13,7 @@ import { timeline } from '../parts/timeline.js'
 import { fullness, meter } from '../parts/usage.js'
 import { bytes, capital, counted, duration, grouped, hasStoppedAgent } from '../words.js'
 import { pauseWarning } from './failover.js'
+import { isClosed } from './nodes.js'
 import { pluginState } from './plugins.js'
 
 /** @typedef {import('../answers.js').ClusterHealthView} ClusterHealth */
@@ -107,6 +108,10 @@ function verdict(all, { safety: { value: safety }, nodes: { value: nodes = [] } 
   const problems = all.filter((cause) => !isNotice(cause))
   if (problems.some(isRest)) return `At least ${problems.length} things need attention`
   if (problems.length) return problems[1] ? `${problems.length} things need attention` : 'One thing needs attention'
+  // The frame learns of a lost server some seconds before health does.
+  const gone = goneMembers()
+  if (gone.length) return `${gone.join(' and ')} ${gone[1] ? 'are' : 'is'} gone`
+  if (!contact.led) return 'No leader'
   // Health lets a host reboot, or a scheduler lose a node, without an alarm. The page's reader wants to know at once.
   const down = nodes.filter((node) => node.Status === 'down' && !node.Drain).length
   if (down) return `${down} of ${counted(nodes.length, 'node')} ${down === 1 ? 'is' : 'are'} down`
@@ -119,8 +124,12 @@ function answer({ value: health, error }) {
   if (error instanceof Refused && error.status === 403)
     return 'Your token may not read the servers’ health, so problems aren’t shown.'
   if (!health) return 'The servers’ health couldn’t be read, so there may be problems that aren’t shown.'
-  const servers = counted(health.Nodes.length, 'server')
+  const learners = health.Nodes.filter(({ Node: server }) => server?.role === 'learner').length
+  const servers =
+    counted(health.Nodes.length, 'server') +
+    (learners ? `, of which ${counted(learners, 'is a learner', 'are learners')}` : '')
   if (!contact.led) return `${servers}. The cluster has no leader. To elect one, more than half of the voters must run.`
+  if (health.Healthy && goneMembers().length) return `${servers}.`
   if (health.Nodes.length === 1) return 'One server: if it stops, nothing answers.'
   return health.FailureTolerance
     ? `${servers}. The cluster can survive the loss of ${health.FailureTolerance}.`
@@ -237,11 +246,13 @@ function spaceFigure({ Measured: measured, UsedBytes: used, NearlyFull: full }, 
 function nodesFigure(nodes) {
   const count = (/** @type {string} */ status) => nodes.filter((node) => node.Status === status).length
   const stopped = nodes.filter(hasStoppedAgent).length
+  const closed = nodes.filter((node) => node.Status === 'ready' && isClosed(node)).length
   const cut = nodes.length >= COUNTED
   return figure(
     'Nodes',
     h('a', { href: to(['nodes']) }, grouped(nodes.length), cut && '+'),
-    some(count('ready'), 'ready', to(['nodes'], { state: 'Ready' })),
+    some(count('ready') - closed, 'ready', to(['nodes'], { state: 'Ready' })),
+    some(closed, 'draining or ineligible', to(['nodes'], { state: 'Draining or ineligible' })),
     some(count('down') - stopped, 'down', to(['nodes'], { state: 'Down' }), 'bad'),
     some(stopped, 'with a stopped node agent', to(['nodes']), 'bad'),
     cut && h('span', {}, `of the first ${grouped(COUNTED)}`),

@@ -47,7 +47,13 @@ export const plugins = listing({
       ],
     },
     { name: 'State', cell: (plugin) => stateOf(pluginState(plugin)) },
-    { name: 'Nodes', ofHosts: true, right: true, wide: 1, cell: (plugin) => ratio(plugin.NodesHealthy, plugin.NodesExpected) },
+    {
+      name: 'Nodes',
+      ofHosts: true,
+      right: true,
+      wide: 1,
+      cell: (plugin) => ratio(plugin.NodesHealthy, plugin.NodesExpected),
+    },
     {
       name: 'Controllers',
       ofHosts: true,
@@ -97,31 +103,33 @@ function draw({ found, nodes }, at) {
       stateOf(pluginState(found)),
       linkButton('Its volumes', to(['volumes'], { plugin_id: found.ID }), 'volumes'),
     ),
-    !found.OnlyListed && section(
-      'Details',
-      facts([
-        ['Provider', found.Provider],
-        ['Version', found.Version],
-        ['Controller', found.ControllerRequired ? 'has one' : 'not needed'],
-      ]),
-    ),
-    all.length > 0 && table({
-      label: 'Instances',
-      rows,
-      key: ({ node, kind }) => `${kind} ${node}`,
-      columns: [
-        {
-          name: 'Node',
-          cell: ({ node }) => nodeLink(node, nodes.get(node)?.Name),
-        },
-        {
-          name: 'State',
-          cell: ({ node, instance }) => stateOf(instanceState(instance, nodes.get(node))),
-        },
-        { name: 'Role', wide: 1, cell: ({ kind }) => kind },
-        { name: 'Version', wide: 1, cell: ({ instance }) => instance.ProviderVersion },
-      ],
-    }),
+    !found.OnlyListed &&
+      section(
+        'Details',
+        facts([
+          ['Provider', found.Provider],
+          ['Version', found.Version],
+          ['Controller', found.ControllerRequired ? 'has one' : 'not needed'],
+        ]),
+      ),
+    all.length > 0 &&
+      table({
+        label: 'Instances',
+        rows,
+        key: ({ node, kind }) => `${kind} ${node}`,
+        columns: [
+          {
+            name: 'Node',
+            cell: ({ node }) => nodeLink(node, nodes.get(node)?.Name),
+          },
+          {
+            name: 'State',
+            cell: ({ node, instance }) => stateOf(instanceState(instance, nodes.get(node))),
+          },
+          { name: 'Role', wide: 1, cell: ({ kind }) => kind },
+          { name: 'Version', wide: 1, cell: ({ instance }) => instance.ProviderVersion },
+        ],
+      }),
     links,
   ]
 }

@@ -9,11 +9,22 @@ import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { action } from '../parts/action.js'
 import { brokenPart, head, withCode } from '../parts/pieces.js'
-import { lifecycleDenial } from '../rights.js'
+import { inWords } from '../parts/refusals.js'
+import { signInFirst } from '../parts/session.js'
+import { lifecycleDenial, usualNamespace } from '../rights.js'
 import { draw as redraw, show } from '../showing.js'
 import { counted } from '../words.js'
 import { Draft, identityFaults, MAPS, modesOf, REDACTED, textOfModes } from './draft.js'
-import { askToChange, askToRegister, changeLink, diskWarnings, LABELS, read, warningText } from './draft_actions.js'
+import {
+  askToChange,
+  askToRegister,
+  changeLink,
+  diskWarnings,
+  focusFault,
+  LABELS,
+  read,
+  warningText,
+} from './draft_actions.js'
 import { modeChoices } from './mode_choices.js'
 
 /** @typedef {import('../answers.js').PluginItem} PluginItem */
@@ -36,26 +47,36 @@ export const register = { title: 'Register a volume', load, draw }
 /** @type {import('../showing.js').Page} */
 export const change = { title: ({ path }) => `Change ${path[2]}`, load, draw }
 
-/** The forms that have been begun. That of a new volume outlasts a visit to another page. @type {Map<string, Form>} */
+/** The forms that have been begun, by session and volume. They outlast a visit to another page. @type {Map<string, Form>} */
 const forms = new Map()
 
-// A change begins with the volume as it is now, not as it was at the last visit.
-addEventListener('hashchange', () => forms.delete('change'))
+/** @param {Form} form */
+const isUnsent = ({ of, draft, source }) =>
+  of.startsWith(`${session()}/`) &&
+  (source !== '' || draft.dropsSecrets || draft.edited().some((name) => name !== 'Namespace'))
+
+// Without edits, a form begins with the volume as it is now, not as it was at the last visit.
+addEventListener('hashchange', () => forms.forEach((form, of) => isUnsent(form) || forms.delete(of)))
+addEventListener('beforeunload', (event) => [...forms.values()].some(isUnsent) && event.preventDefault())
 
 /** The volumes that the form would send. Those that name no namespace get the chosen one. @param {Form} form */
 const volumesOf = ({ many, draft }) =>
   many.length
-    ? many.map((volume) => /** @type {Volume} */ ({ ...volume, Namespace: volume.Namespace || draft.text('Namespace') }))
+    ? many.map(
+        (volume) => /** @type {Volume} */ ({ ...volume, Namespace: volume.Namespace || draft.text('Namespace') }),
+      )
     : [draft.volume()]
 
 /** @param {Address} at @param {AbortSignal} signal @returns {Promise<Data>} */
-async function load({ path: [, namespace, id] }, signal) {
-  const [kind, of] = [id ? 'change' : 'register', [session(), namespace, id].join('/')]
-  let form = forms.get(kind)
-  if (form?.of !== of) {
+async function load({ path: [, namespace, id], query }, signal) {
+  const of = [session(), namespace, id].join('/')
+  let form = forms.get(of)
+  if (!form) {
     const draft = new Draft(id ? await read({ Namespace: namespace, ID: id }, signal) : undefined)
+    if (!id) draft.type('Namespace', await usualNamespace(query.namespace))
+    signal.throwIfAborted()
     form = { of, draft, tried: false, source: '', parsed: '', problem: '', warnings: [], many: [] }
-    forms.set(kind, form)
+    forms.set(of, form)
   }
   const fresh = id ? [] : volumesOf(form)
   const [plugins, namespaces, denials, taken, shared, disk] = await Promise.all([
@@ -68,7 +89,16 @@ async function load({ path: [, namespace, id] }, signal) {
     diskWarnings(fresh, signal),
     id ? attempt(get(`volume/csi/${segment(id)}/disk`, { namespace }, signal)) : undefined,
   ])
-  return { form, plugins, namespaces, denied: denials.find(Boolean) ?? '', isMadeHere: Boolean(disk?.value?.CSIName), taken, shared }
+  if (!namespaces.value?.length) signInFirst()
+  return {
+    form,
+    plugins,
+    namespaces,
+    denied: denials.find(Boolean) ?? '',
+    isMadeHere: Boolean(disk?.value?.CSIName),
+    taken,
+    shared,
+  }
 }
 
 /** @param {Data} data @param {Address} at */
@@ -101,6 +131,7 @@ function draw(data, { path: [, namespace = '', id] }) {
         h(
           'div',
           { class: 'buttons' },
+          isUnsent(form) && action('Discard', '', discard),
           action(
             id ? 'Change it' : count ? `Register ${count}` : 'Register',
             obstacle(data),
@@ -112,6 +143,11 @@ function draw(data, { path: [, namespace = '', id] }) {
       !id && fromFile(form),
     ),
   ]
+
+  function discard() {
+    forms.delete(form.of)
+    show()
+  }
 
   /** @param {KeyboardEvent} event */
   function enter(event) {
@@ -154,13 +190,13 @@ async function submit(data) {
   draft.refusals = {} // The server may have a different answer by now.
   if (!many.length && Object.keys(faultsOf(data)).length) {
     redraw()
-    return /** @type {HTMLElement | null} */ (document.querySelector('[aria-invalid]'))?.focus()
+    return focusFault()
   }
-  if (draft.registered) return askToChange(draft, () => forms.delete('change'))
+  if (draft.registered) return askToChange(draft, () => forms.delete(form.of))
   const volumes = volumesOf(form)
   const warnings = await diskWarnings(volumes)
   if (document.querySelector('dialog[open]')) return // A second press has come while the disks were looked up.
-  askToRegister(volumes, warnings, many.length ? undefined : draft, () => forms.delete('register'))
+  askToRegister(volumes, warnings, many.length ? undefined : draft, () => forms.delete(form.of))
 }
 
 /** @param {Data} data */
@@ -178,7 +214,11 @@ const several = ({ form, taken, shared }) => [
         'li',
         {},
         h('code', {}, volume.ID),
-        h('small', {}, [`namespace ${volume.Namespace}`, volume.PluginID, volume.ExternalID].filter(Boolean).join(', ')),
+        h(
+          'small',
+          {},
+          [`namespace ${volume.Namespace}`, volume.PluginID, volume.ExternalID].filter(Boolean).join(', '),
+        ),
         remark({}, faultOf(volume, taken[place]), warningText(shared[place])),
       ),
     ),
@@ -235,7 +275,12 @@ function fields(data) {
       { required: true },
       'How its provider knows the disk, like vol-0a1b2c3d. It can never change.',
     ),
-    choice('PluginID', [['', 'Choose one'], ...plugins], data.plugins.value?.length === 0 && withCode(NO_PLUGINS), ' (not known here)'),
+    choice(
+      'PluginID',
+      [['', 'Choose one'], ...plugins],
+      data.plugins.value?.length === 0 && withCode(NO_PLUGINS),
+      ' (not known here)',
+    ),
     size,
     settings,
   )
@@ -270,7 +315,9 @@ function fields(data) {
     const area = lines(name, [
       'A line for each: name=value. ',
       name === 'Secrets' && secrets,
-      name === 'Parameters' && draft.registered && (data.isMadeHere ? 'Its disk was made with these, so they stay.' : ONLY_UNUSED),
+      name === 'Parameters' &&
+        draft.registered &&
+        (data.isMadeHere ? 'Its disk was made with these, so they stay.' : ONLY_UNUSED),
       unshown.length > 0 && ` These don’t fit on a line, and stay as they are: ${unshown.join(', ')}.`,
     ])
     return [area, name === 'Secrets' && secretsRemoval()]
@@ -360,7 +407,7 @@ async function parse(form, source) {
   /** @type {Volume[]} */
   const volumes = value?.value.Volumes ?? []
   form.parsed = source
-  form.problem = error?.message.replace(/^validation: file:(\d+):(\d+): /, 'Line $1, column $2: ') ?? ''
+  form.problem = error ? inWords(error).replace(/^File:(\d+):(\d+): /, 'Line $1, column $2: ') : ''
   form.warnings = value?.value.Warnings ?? []
   form.many = volumes.length > 1 ? volumes : []
   form.draft.file(volumes.length === 1 ? volumes[0] : undefined)

@@ -1,7 +1,8 @@
 /** The form for the schedule of snapshots, for one volume and for several. */
 
 import { attempt, get, segment } from '../api.js'
-import { BadField, confirm, isOutdated } from '../parts/action.js'
+import { BadField, confirm } from '../parts/action.js'
+import { isOutdated } from '../parts/refusals.js'
 import { OWN, sameVolume } from '../parts/conditions.js'
 import { period } from '../words.js'
 

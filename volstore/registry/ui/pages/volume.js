@@ -39,6 +39,7 @@ import { fence, mountState } from './nodes.js'
 import { isOpen, operationList, pending } from './operations.js'
 import { loadSnapshots, snapshotsCard } from './snapshots.js'
 import { claimActions, LIFECYCLE, MOUNT, volumeActions, WRITE } from './volume_actions.js'
+import { loadWaiters, waitersCard } from './waiters.js'
 import { loadWayBack, wayBackCard } from './way_back.js'
 
 /** @typedef {import('../answers.js').AttachedVolumeView} Volume */
@@ -58,7 +59,7 @@ export const volume = { title: ({ path }) => path[2] ?? 'Volume', load, draw, fa
  *   operations: VolumeOperation[], disk?: import('../answers.js').DiskView, usage?: import('../answers.js').VolumeUsageView,
  *   snapshots: import('./snapshots.js').OfVolume, failover: import('./failover.js').OfVolume,
  *   backups: import('./backups.js').OfVolume, own?: import('../answers.js').FactsView, kept: import('./bin.js').Row[],
- *   wayBack?: import('./way_back.js').WayBack,
+ *   wayBack?: import('./way_back.js').WayBack, waiters?: import('./waiters.js').Waiters,
  *   overview?: import('../answers.js').VolumeOverviewView, replicated?: import('../answers.js').CopiesView}} Data
  *   `gone`: the text for a volume that isn't there any more, and has a history. `steps`: by allocation, how far its
  *   node is with mounting or unmounting. `calls`: its attaches and detaches. `operations`: the newest first. */
@@ -76,6 +77,7 @@ async function load(at, signal) {
   const path = `volume/csi/${segment(id)}`
   const newest = { namespace, reverse: true }
   const saved = loadBackups(namespace, id, signal)
+  const waiting = loadWaiters(namespace, id, signal)
   const replicated = loadCopies(namespace, id, signal)
   const [volume, history, problems, operated, disk, usage, snapshots, failover, own, kept, overview, denied, why] =
     await Promise.all([
@@ -104,7 +106,8 @@ async function load(at, signal) {
     gone: volume.error?.message,
     changes,
     history: history.value,
-    parts: [history, problems, operated, disk, usage, own, overview],
+    parts: [history, problems, operated, disk, usage, own, overview, await waiting],
+    waiters: (await waiting).value,
     problems: problems.value ?? [],
     operations,
     disk: disk.value,
@@ -191,7 +194,8 @@ function draw(data, at) {
     ? stateOf({ tone: 'wait', word: busy.Kind === 'delete' ? 'Being deleted' : 'Being reverted' })
     : stateOf(volumeState({ ...volume, OnlyListed: isListed }, ...using, count(past), data.overview?.Overview.Stuck))
   const isUnsaved = data.problems.some((problem) => ['backup-fails', 'backup-old'].includes(problem.Kind ?? ''))
-  const backUp = !isListed && data.backups.schedule?.HasTarget && backUpAction(volume, denied[LIFECYCLE] ?? '', isUnsaved)
+  const backUp =
+    !isListed && data.backups.schedule?.HasTarget && backUpAction(volume, denied[LIFECYCLE] ?? '', isUnsaved)
   const dead = [...deadHosts(data)]
   const fences = dead.map(([id, name]) =>
     action(`Fence ${name}`, unlessManagement(), () => fence({ ID: id, Status: 'down' }, name), 'main'),
@@ -201,7 +205,11 @@ function draw(data, at) {
     head([volume.ID, copying(volume.ID, 'the ID')], state, [
       ...fences,
       backUp,
-      ...volumeActions(volume, denied, data.own, { hasDisk: !isListed, hasSnapshots: !copies, canDelete: data.disk?.CanDelete }),
+      ...volumeActions(volume, denied, data.own, {
+        hasDisk: !isListed,
+        hasSnapshots: !copies,
+        canDelete: data.disk?.CanDelete,
+      }),
     ]),
     brokenPart(data.parts),
     problemList(belowDeadNodes(data.problems)),
@@ -215,6 +223,7 @@ function draw(data, at) {
         copies,
         usageCard(data.usage, data.overview?.Overview),
         users(volume, data, at),
+        waitersCard(data.waiters),
         pending(data.calls),
         failoverCard(volume, data.failover, denied[MOUNT] || (dead[0] ? fenceFirst(dead[0][1]) : ''), Boolean(copies)),
         saved,
@@ -271,7 +280,13 @@ function absence({ operations, gone, kept, wayBack }) {
 function users(volume, data, at) {
   const { rows: claims, links } = claimsOf(volume, at)
   if (!claims.length)
-    return section('Claims', nothing('Nobody', `${isAlone ? 'A program that claims' : 'A container, a service or a mount that uses'} the volume shows here.`))
+    return section(
+      'Claims',
+      nothing(
+        'Nobody',
+        `${isAlone ? 'A program that claims' : 'A container, a service or a mount that uses'} the volume shows here.`,
+      ),
+    )
   return section(
     'Claims',
     h(
@@ -368,7 +383,9 @@ function described(volume, { disk, own, overview, replicated }) {
     [
       'Capacity',
       [
-        volume.Capacity ? bytes(volume.Capacity) : h('span', { class: 'none' }, isAlone ? 'not known' : 'not reported by its plugin'),
+        volume.Capacity
+          ? bytes(volume.Capacity)
+          : h('span', { class: 'none' }, isAlone ? 'not known' : 'not reported by its plugin'),
         Boolean(disk?.ExpandTo) && h('small', {}, 'its file system grows when it is mounted for writing'),
       ],
     ],

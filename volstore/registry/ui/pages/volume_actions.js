@@ -33,9 +33,12 @@ export function volumeActions(volume, denied, facts, { hasDisk, hasSnapshots, ca
     hasDisk && hasSnapshots && action('Take snapshot', why, () => takeSnapshot(volume)),
     hasDisk && action('Grow', why, () => grow(volume)),
     action('Change', why, () => (location.hash = to(['register', volume.Namespace, volume.ID]))),
-    facts && action(facts.Protected ? 'Unprotect' : 'Protect', denied[WRITE] ?? '', () => protect(volume, facts, hasDisk)),
+    facts &&
+      action(facts.Protected ? 'Unprotect' : 'Protect', denied[WRITE] ?? '', () => protect(volume, facts, hasDisk)),
     action('Deregister', denied[WRITE] || guarded, () => deregister(volume, held)),
-    hasDisk && canDelete && action('Delete', why || guarded, () => destroy(volume, held, facts ? keepOf(facts) : ''), 'careful'),
+    hasDisk &&
+      canDelete &&
+      action('Delete', why || guarded, () => destroy(volume, held, facts ? keepOf(facts) : ''), 'careful'),
   ]
 }
 
@@ -66,23 +69,30 @@ export async function setProtected(write, { ID: id, Namespace: namespace }, want
 
 /** @param {Volume} volume @param {boolean} held */
 function deregister(volume, held) {
+  const named = Object.values({ ...volume.ReadClaims, ...volume.WriteClaims }).find((claim) => claim.Holder)
   confirm({
     title: `Deregister ${volume.ID}?`,
     consequence: [
       'Nobody can claim the volume until it is restored or registered again.',
       ['Its data stay: the disk ', b(volume.ExternalID), ' is neither deleted nor changed.'],
-      held && 'It is claimed now, so this is refused unless you force it.',
+      named
+        ? [
+            b(named.Holder ?? ''),
+            ' holds it, so this is refused until that holder releases it, or you take the claim away on this page.',
+          ]
+        : held && 'It is claimed now, so this is refused unless you force it.',
     ],
-    options: held
-      ? [
-          {
-            name: 'force',
-            label: 'Force it',
-            skips:
-              'Skips the claims of allocations that have ended or vanished. One that may still run is never skipped.',
-          },
-        ]
-      : [],
+    options:
+      held && !named
+        ? [
+            {
+              name: 'force',
+              label: 'Force it',
+              skips:
+                'Skips the claims of allocations that have ended or vanished. One that may still run is never skipped.',
+            },
+          ]
+        : [],
     does: 'Deregister',
     danger: held,
     typed: volume.ID,
@@ -125,7 +135,9 @@ export function claimActions(volume, claim, denied, holder) {
             holder ? b(holder) : ['allocation ', b(short(claim.AllocationID)), ' on node ', b(node)],
             ' ends, and another may mount the volume at once.',
           ],
-          named ? 'First make sure that its holder has stopped writing: two writers destroy a file system.' : 'Where volstore’s own node agent runs, it unmounts the volume first. Elsewhere make sure that nothing writes to it any more: two writers destroy a file system.',
+          named
+            ? 'Nothing stops its holder, so make sure that nothing writes to it any more: two writers destroy a file system.'
+            : 'Where volstore’s own node agent runs, it unmounts the volume first. Elsewhere make sure that nothing writes to it any more: two writers destroy a file system.',
         ],
         options: named ? [] : [FORCE],
         does: named ? 'Take it away' : 'Release it',

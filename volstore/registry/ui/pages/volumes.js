@@ -43,8 +43,6 @@ import { create } from './lifecycle_actions.js'
  *   Data `denied`: why the token may create no volume. `readOnly`: why it may change none. */
 
 const PAGE = 30
-/** A row shows at most so many labels. The volume's page has all. */
-const LABELS_SHOWN = 3
 /** Volumes in trouble are counted up to this many volumes, because the server must look at each volume. */
 const MOST_COUNTED = 2000
 /** The parameters of the address that change how volumes are shown, but not which volumes. */
@@ -61,8 +59,9 @@ const RARE = { 'two-copies': 'Two current copies', 'not-replicated': 'Not replic
  * @type {Offered & {at: string}}
  */
 let offered = { at: '', namespaces: [], plugins: [], classes: [] }
-/** The ticked volumes. They stay ticked across pages, until the filters or the token change; `among` records those. */
-let selected = { among: '', rows: /** @type {Map<string, FoundVolume>} */ (new Map()) }
+/** The ticked volumes. They stay ticked across pages, until the filters or the token change; `among` records those. `dropped` says how many ticks went then, until the next tick or the next visit. */
+let selected = { among: '', dropped: 0, rows: /** @type {Map<string, FoundVolume>} */ (new Map()) }
+addEventListener('hashchange', () => (selected.dropped = 0))
 /** Whether a phone shows the filters. */
 let filtersOpen = false
 
@@ -74,7 +73,7 @@ async function load({ query }, signal) {
   const { namespace = '*', page: asked, columns: _, order, sort, state, trouble, safety, ...filters } = query
   const page = pageOf(asked)
   const among = JSON.stringify([session(), namespace, state, trouble, safety, filters])
-  if (selected.among !== among) selected = { among, rows: new Map() }
+  if (selected.among !== among) selected = { among, dropped: selected.rows.size || selected.dropped, rows: new Map() }
   const exactly = { plugin: filters.plugin_id } // To the API, `plugin_id` is only a beginning.
   /** @param {import('../api.js').Options['query']} more @returns {Promise<Found>} */
   const find = (more) => get('volumes/find', { ...filters, ...exactly, namespace, per_page: 1, ...more }, signal)
@@ -154,7 +153,7 @@ const COLUMNS = [
         volume.Overview?.Protected && h('span', { class: 'tag' }, 'protected'),
         volume.Name !== volume.ID && volume.Name,
       ),
-      h('small', { class: 'labels' }, labels(volume.Meta, LABELS_SHOWN)),
+      h('small', { class: 'labels' }, labels(volume.Meta)),
       h('small', { class: 'narrow' }, [sizeOf(volume), volume.Overview?.Class].filter(Boolean).join(', ')),
     ],
   },
@@ -171,7 +170,14 @@ const COLUMNS = [
     wide: 1,
   },
   { name: 'Use', ofHosts: true, width: '100px', cell: (volume) => use(volume) || dash(), wide: 1 },
-  { name: 'Last snapshot', ofHosts: true, right: true, width: '120px', cell: (volume) => lastSnapshot(volume), wide: 2 },
+  {
+    name: 'Last snapshot',
+    ofHosts: true,
+    right: true,
+    width: '120px',
+    cell: (volume) => lastSnapshot(volume),
+    wide: 2,
+  },
   { name: 'Last backup', ofHosts: true, right: true, width: '110px', cell: (volume) => lastBackup(volume), wide: 3 },
   {
     name: 'Plugin',
@@ -265,7 +271,8 @@ function draw({ found, counts, troubles, namespaces, plugins, classes, denied, r
       'Volumes',
       summary(counts, troubles, narrowed),
       !denied && h('a', { class: isAlone ? 'button main' : 'button wide1', href: registering }, 'Register'),
-      !isAlone && action('Create volume', denied, () => create({ namespace: query.namespace, volumeClass: query.class }), 'main'),
+      !isAlone &&
+        action('Create volume', denied, () => create({ namespace: query.namespace, volumeClass: query.class }), 'main'),
     ),
     h(
       'div',
@@ -312,6 +319,7 @@ function draw({ found, counts, troubles, namespaces, plugins, classes, denied, r
         return chip(label, changed(at, on ? UNFILTERED : wanted), on, count)
       }),
     ),
+    droppedTicks(),
     found.Volumes.length
       ? table({
           label: 'Volumes',
@@ -326,7 +334,8 @@ function draw({ found, counts, troubles, namespaces, plugins, classes, denied, r
       : none(narrowed || counts.All > 0),
     found.Volumes.length > 0 && pager(address, page, PAGE, found.Total),
     selectionBar(selected.rows, denied, readOnly),
-    !denied && !isAlone &&
+    !denied &&
+      !isAlone &&
       h('p', { class: 'narrow', key: 'register' }, h('a', { href: registering }, 'Register a disk that exists')),
   ]
 
@@ -368,6 +377,12 @@ function draw({ found, counts, troubles, namespaces, plugins, classes, denied, r
     const name = found.Volumes.flatMap((volume) => volume.HeldOn ?? []).find((held) => held.ID === node)?.Name
     return setFilter(`On node ${name || short(node)}`, changed(at, { node_id: '' }))
   }
+}
+
+function droppedTicks() {
+  if (selected.rows.size) selected.dropped = 0
+  const text = `${counted(selected.dropped, 'tick was', 'ticks were')} removed, because the search or a filter changed.`
+  return selected.dropped > 0 && h('p', { class: 'hint', key: 'ticks', role: 'status' }, icon('warn'), text)
 }
 
 function toggleFilters() {
@@ -420,5 +435,10 @@ const none = (narrowed) =>
     : nothing(
         'No volumes yet',
         isAlone
- ? 'Register a disk that exists.' : ['Create one from a class, or register a disk that exists. ', h('a', { href: to(['host-volumes']) }, 'Host volumes'), ' have their own list.'],
+          ? 'Register a disk that exists.'
+          : [
+              'Create one from a class, or register a disk that exists. ',
+              h('a', { href: to(['host-volumes']) }, 'Host volumes'),
+              ' have their own list.',
+            ],
       )

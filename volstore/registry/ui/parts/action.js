@@ -16,11 +16,13 @@
  */
 
 import { attempt, get, Refused, segment, session } from '../api.js'
-import { h, patch } from '../dom.js'
+import { h, keepFocus, patch } from '../dom.js'
 import { icon } from '../icons.js'
 import { show } from '../showing.js'
-import { capital, visible } from '../words.js'
+import { visible } from '../words.js'
 import { OWN, writeIf } from './conditions.js'
+import { withCode } from './pieces.js'
+import { inWords, isOutdated } from './refusals.js'
 
 /** Milliseconds between two requests for the state of a running operation. */
 export const POLL_INTERVAL = 1000
@@ -51,12 +53,6 @@ export async function underNewName(field, creating) {
   const { error } = await attempt(creating)
   if (error) throw isOutdated(error) ? new BadField(field, inWords(error)) : error
 }
-
-/** Whether a write was refused because of its condition. @param {unknown} error */
-export const isOutdated = (error) => error instanceof Refused && error.reason === 'changed'
-
-/** @param {Error} error */
-export const inWords = (error) => (isOutdated(error) ? `${capital(error.message)}.` : error.message)
 
 /** @param {string} label @param {string} why Empty if it may be done. @param {() => void} act @param {string} [kind] */
 export function action(label, why, act, kind = '') {
@@ -99,7 +95,7 @@ export function confirm(question) {
   const entered = () => /** @type {HTMLInputElement | null} */ (form.querySelector('#typed'))?.value ?? ''
   const ready = () => !running && visible(entered().trim()) === visible(typed.trim())
   const button = /** @type {HTMLButtonElement} */ (h('button', { class: danger ? 'danger' : 'main' }, does))
-  const problem = h('div', { role: 'alert' })
+  const problem = h('div', { role: 'alert', tabindex: '-1' })
   const form = h(
     'form',
     { onsubmit: submit, oninput: () => (button.disabled = !ready()) },
@@ -195,8 +191,15 @@ export function confirm(question) {
     patch(
       problem,
       error &&
-        h('p', { class: 'problem' }, icon('bad'), h('span', {}, inWords(error), error.link && [' ', error.link])),
+        h(
+          'p',
+          { class: 'problem' },
+          icon('bad'),
+          h('span', {}, withCode(inWords(error)), error.link && [' ', error.link]),
+        ),
     )
+    // The button lost the focus while it was disabled.
+    if (error && !form.contains(document.activeElement)) (button.disabled ? problem : button).focus()
   }
 }
 
@@ -263,6 +266,7 @@ export function modal(...content) {
   dialog.onclose = () => {
     removeEventListener('hashchange', leave)
     dialog.remove()
+    keepFocus()
   }
   // The second half of the double click that has opened the dialog may land on any of its buttons.
   let isClicked = false

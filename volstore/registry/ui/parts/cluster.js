@@ -2,7 +2,7 @@
  * The cluster's state on every page, as its server sees it: the leader, and members that are behind or down.
  *
  * One visible tab requests it twice a second for all, which is cheaper than reading a volume. Its index shows
- * whether the page must be loaded again. A token that may not see the members learns only whether there is a leader.
+ * whether the page must be loaded again. A token that may not see the members learns only who leads.
  *
  * The page uses the server that it came from while that server knows a leader. Otherwise it asks all members at once,
  * and uses one that knows a leader, or at least one that answers.
@@ -50,6 +50,10 @@ let members = parsed(document.documentElement.dataset.members ?? '')
 let living = []
 /** Whether the registry is alone. The console then has nothing about hosts, copies, snapshots or failover. */
 export let isAlone = document.documentElement.dataset.alone === 'true'
+/** The leader's name, for a token that may not see the members. */
+let leader = ''
+/** The name of the leader that had this address at the last look. */
+let named = { address: '', name: '' }
 /** The member that is asked. */
 let asked = location.host
 let index = -1
@@ -87,7 +91,7 @@ export async function watchCluster(tell) {
         api.noteAnswer()
         clearTimeout(overdue)
         overdue = setTimeout(fallSilent, Math.max(contact.last - heard, EVERY) + LATE)
-        ;[own, heard, silent] = [state.node, contact.last, false]
+        ;[own, leader, heard, silent] = [state.node, state.leader ?? '', contact.last, false]
         api.noteLeader(state.led)
         if (own) index = own.fsm_index
         else if (heard - ticked > EVERY_WITHOUT_INDEX) [index, ticked] = [index + 1, heard]
@@ -118,8 +122,9 @@ async function survey() {
   if (sight.session !== api.session()) sight = { session: api.session(), allowed: false, until: 0 }
   const mine = sight
   // A server waits for a leader before it refuses a token. That wait must not look like silence.
-  const led = mine.allowed || (await api.isLed(asked, inTime()))
-  if (Date.now() < mine.until) return { led }
+  const address = mine.allowed ? '' : await api.leaderAt(asked, inTime())
+  const led = address !== undefined
+  if (Date.now() < mine.until) return { led, leader: await nameOf(address) }
   const { value: node, error } = await api.attempt(
     api.get('operator/node', {}, AbortSignal.timeout(led ? PATIENCE : CUT_OFF)),
   )
@@ -128,7 +133,14 @@ async function survey() {
   const isRefused = error instanceof api.Refused
   if (led && !isRefused) throw error
   mine.until = Date.now() + (isRefused && error.status === 403 ? DENIED : LOOK_AROUND)
-  return { led }
+  return { led, leader: await nameOf(address) }
+}
+
+/** @param {string} [address] The leader's. */
+async function nameOf(address = '') {
+  if (address !== named.address || (address && !named.name))
+    named = { address, name: address && (await api.fromServer('leader', inTime())) }
+  return named.name
 }
 
 /** The page's own address is among them: behind a proxy no other may be in reach. */
@@ -150,9 +162,9 @@ async function leaveSilent() {
 
 /** Learn the present members, and go back to the page's own server, or on to a server that knows a leader. */
 async function lookAround() {
-  const list = await api.listMembers(inTime())
+  if (contact.led) api.attempt(api.get('status/alone', {}, inTime())).then(({ value = isAlone }) => (isAlone = value))
+  const list = await api.fromServer('members', inTime())
   if (list) members = parsed(list)
-  if (contact.led) isAlone = (await api.attempt(api.get('status/alone', {}, inTime()))).value ?? isAlone
   const troubled = contact.lostSince > 0 || !contact.led
   const better = (troubled ? hosts() : [location.host]).filter((host) => host !== asked)
   const [found, up] = await Promise.all([best(better), troubled ? membersThatAreUp() : []])
@@ -190,21 +202,27 @@ function learnerState({ lag_seconds: lag }) {
 
 /** The frame's text about the members, to be compared. */
 const memberWords = () =>
-  JSON.stringify([contact.led, own?.name, own?.leader, own?.peers.map((peer) => [peer.server.name, memberState(peer)])])
+  JSON.stringify([
+    contact.led,
+    leader,
+    own?.name,
+    own?.leader,
+    own?.peers.map((peer) => [peer.server.name, memberState(peer)]),
+  ])
+
+/** The names of the members that the frame shows as gone. */
+export const goneMembers = () =>
+  (own?.peers ?? []).filter((peer) => peer.server.status !== 'alive').map(({ server }) => server.name)
 
 /** Whether there is a leader, and which members are gone, to be compared. */
-const presence = () =>
-  [
-    contact.led,
-    ...(own?.peers ?? []).filter((peer) => peer.server.status !== 'alive').map(({ server }) => server.name),
-  ].join()
+const presence = () => [contact.led, ...goneMembers()].join()
 
 /** Whether no server answers. Usually another member answers at once. */
 const cutOff = () => contact.lostSince > 0 && Date.now() - contact.lostSince >= CUT_OFF
 
 /** The members in the frame. */
 export function clusterStrip() {
-  if (!own) return false
+  if (!own) return leaderStrip()
   const alive = own.peers.filter((peer) => peer.server.status === 'alive').length
   const sites = new Set(own.peers.map((peer) => peer.server.site).filter(Boolean))
   return h(
@@ -230,6 +248,21 @@ export function clusterStrip() {
         )
       }),
     ),
+  )
+}
+
+/** All that a token without the operator's rights may know. */
+function leaderStrip() {
+  const title = cutOff() ? 'No server answers' : contact.led ? leader && counted(members.size, 'server') : 'No leader'
+  const leads = h('li', { class: 'ok' }, icon('ok'), h('span', {}, leader), h('small', {}, 'leads'))
+  return (
+    title &&
+    h(
+      'section',
+      { class: 'strip', 'aria-label': 'Cluster' },
+      h('h2', {}, title),
+      leader && !cutOff() && h('ul', {}, leads),
+    )
   )
 }
 

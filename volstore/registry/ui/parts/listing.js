@@ -42,8 +42,9 @@ export function listing(list) {
   async function load({ query }, signal) {
     const both = [search !== true && filter(search, query.search), states[query.state ?? '']].filter(Boolean)
     const only = Object.fromEntries(exact.flatMap(([name]) => (query[name] ? [[name, query[name]]] : [])))
+    const wanted = { ...always, ...only, search: search === true && query.search, filter: both.join(' and ') }
     const { value, next } = await ask(list.from ?? path, {
-      query: { ...always, ...only, search: search === true && query.search, per_page: PAGE, next_token: query.from, filter: both.join(' and ') },
+      query: { ...wanted, per_page: PAGE, next_token: query.from },
       signal,
     })
     // The rows of a later page may be gone, while the first page still has some.

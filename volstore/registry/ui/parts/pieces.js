@@ -5,6 +5,7 @@ import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { Refused, Unreachable } from '../api.js'
 import { grouped, modeInWords, short, visible } from '../words.js'
+import { inWords } from './refusals.js'
 
 /** @typedef {import('../dom.js').Child} Child */
 
@@ -62,7 +63,7 @@ export function failure(error) {
     'div',
     { class: status === 403 ? 'failure refused' : 'failure', role: 'alert' },
     icon(status === 403 ? 'access' : 'bad'),
-    h('div', {}, h('h2', {}, title), h('p', {}, error.message), next && h('p', { class: 'next' }, next)),
+    h('div', {}, h('h2', {}, title), h('p', {}, withCode(inWords(error))), next && h('p', { class: 'next' }, next)),
   )
 }
 
@@ -93,13 +94,10 @@ export const setFilter = (label, without) =>
   )
 
 /** A volume's labels. Each leads to the volumes that have it. @param {Record<string, string> | null} [all] */
-export function labels(all, most = Infinity) {
-  const each = Object.entries(all ?? {}).map((label) => label.join('='))
-  return [
-    each.slice(0, most).map((label) => h('a', { class: 'tag label', href: to(['volumes'], { label }) }, label)),
-    each.length > most && `and ${each.length - most} more`,
-  ]
-}
+export const labels = (all) =>
+  Object.entries(all ?? {})
+    .map((label) => label.join('='))
+    .map((label) => h('a', { class: 'tag label', href: to(['volumes'], { label }) }, label))
 
 /** A filter with several choices. @param {string} label @param {Child[]} all */
 export const chips = (label, ...all) => h('div', { class: 'chips', role: 'group', 'aria-label': label }, all)
@@ -133,7 +131,8 @@ export const classLink = (name) => h('a', { href: to(['classes', name]) }, name)
  * A text of the server, which puts commands between backticks. A backtick inside a word is part of somebody's name.
  * @param {string} text
  */
-export const withCode = (text) => text.split(/(?<=^|[\s(])`(.+?)`(?=$|[\s.,;:)])/s).map((part, place) => (place % 2 ? h('code', {}, part) : part))
+export const withCode = (text) =>
+  text.split(/(?<=^|[\s(])`(.+?)`(?=$|[\s.,;:)])/s).map((part, place) => (place % 2 ? h('code', {}, part) : part))
 
 /** A value that is missing. */
 export const dash = () => h('span', { class: 'none' }, '–')

@@ -1,10 +1,25 @@
 /** The user's session: signing in and out, and its part of the frame. */
 
-import { ask, attempt, contact, isLed, passes, Refused, session, signedIn, useToken } from '../api.js'
+import {
+  announceSignOut,
+  ask,
+  attempt,
+  contact,
+  isLed,
+  passes,
+  Refused,
+  session,
+  signedIn,
+  useToken,
+  watchSignOuts,
+} from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { draw, show } from '../showing.js'
 import { cameBack, chooseSigner, exchangeSigned, isSigned, learnMethods, providers } from './login.js'
+
+/** A notice that is stored for the page after a reload. */
+const NOTICE = 'volstore-notice'
 
 /**
  * `open`: there is no access control. `name`: the token's name, once a server has confirmed the token. `asking`: the
@@ -18,8 +33,9 @@ export const access = {
   asking: false,
   busy: '',
   problem: '',
-  notice: '',
+  notice: sessionStorage.getItem(NOTICE) ?? '',
 }
+sessionStorage.removeItem(NOTICE)
 
 const ONCE = '#once='
 /** `volstore ui` passes a one-time token like this, and a page may follow it. It is removed from the address first. */
@@ -73,6 +89,7 @@ function takeLink() {
 /** Use a token that a server has just made or confirmed. @param {Token} token @param {{keep: boolean, isMade: boolean}} how */
 function signIn(token, how) {
   end(useToken(token.SecretID, how))
+  access.notice = ''
   learn(token)
 }
 
@@ -126,11 +143,12 @@ async function askHow() {
   else draw()
 }
 
-/** @param {string} problem */
+/** Show the form. @param {string} problem */
 function fail(problem) {
   access.problem = problem
   access.asking = true
   draw()
+  document.getElementById('secret')?.focus()
 }
 
 /** Whether the error means that the token no longer exists. Then it is deleted here, too. @param {unknown} error */
@@ -169,13 +187,8 @@ async function endSessions() {
 
 export function account() {
   if (access.open) return false
-  if (!signedIn()) {
-    const wish = () => {
-      access.asking = true
-      draw()
-    }
-    return h('button', { type: 'button', onclick: wish }, icon('access'), 'Sign in')
-  }
+  if (!signedIn())
+    return h('button', { type: 'button', onclick: () => fail(access.problem) }, icon('access'), 'Sign in')
   return h(
     'p',
     { class: 'account' },
@@ -192,14 +205,27 @@ export function account() {
 /** Sign out. A reload then clears the memory, unless it would end in the browser's error page. */
 async function leave() {
   access.busy = 'Signing out…'
-  const ended = end(signOut(''))
+  announceSignOut()
+  const made = signOut('')
+  access.notice = made ? '' : STAYS_VALID
+  const ended = end(made)
   show()
   await ended
   const { error } = await attempt(isLed(location.host, AbortSignal.timeout(SIGNING_OUT)))
-  if (!error && !ending().length) return location.reload()
+  if (!error && !ending().length) {
+    if (access.notice) sessionStorage.setItem(NOTICE, access.notice)
+    return location.reload()
+  }
   access.busy = ''
   draw()
 }
+
+watchSignOuts(() => {
+  signOut('Your session has ended, because you signed out in another tab.')
+  show()
+})
+
+const STAYS_VALID = 'You are signed out. The token that you pasted stays valid until it expires or is deleted.'
 
 const NOT_ENDED =
   'You are signed out here, but the cluster has not removed the token of your session yet. ' +
@@ -244,7 +270,13 @@ export function signInPage() {
     h('label', { class: 'check' }, h('input', { type: 'checkbox', name: 'keep' }), 'Keep it until this tab is closed'),
     h('button', { class: 'main', 'aria-disabled': checking && 'true' }, checking ? 'Signing in…' : 'Sign in'),
     ...providers(fail),
-    h('p', { class: 'hint' }, 'No token? On a server, ', h('code', {}, 'volstore ui --show'), ' prints a link that signs you in.'),
+    h(
+      'p',
+      { class: 'hint' },
+      'No token? On a server, ',
+      h('code', {}, 'volstore ui --show'),
+      ' prints a link that signs you in.',
+    ),
   )
 }
 

@@ -99,8 +99,6 @@ export function summary({
   if (!words.startsWith('updated: ') || !fields.length) return words
   const grown = fields.every((field) => isSize(field.Name)) && fields.find((field) => field.Name === 'capacity')
   const each = (grown ? [grown] : fields).map(({ Name: name, Old: old, New: now }) => {
-    if (name === 'protected' && (now === null || now === '')) return String(old) === 'true' ? 'unprotected' : 'protection follows its class'
-    if (name === 'protected') return String(now) === 'true' ? 'protected' : 'unprotected'
     const values = `${shown(name, old)} → ${shown(name, now)}`
     return `${nameOf(name)} ${(old === null && now === null) || values.length > BRIEF ? 'changed' : values}`
   })
