@@ -111,10 +111,12 @@ def test_emptying_the_bin_destroys_no_kept_disk(sites, commit):
         for id in kept a b; do volstore volume create $id --class binned; done
         volstore volume deregister kept
         volstore volume delete --yes a
-        for id in $(volstore volume bin list | awk 'NR > 1 { print $1 }'); do volstore volume bin empty --yes $id; done
+        for id in $(volstore volume bin list | awk 'NR > 1 { print $1 }'); do
+            volstore volume bin empty --yes $id || [ $id = kept ]
+        done
         volstore volume delete --yes b
         volstore volume bin empty --yes
-        volstore volume bin list --kept --json > left
+        volstore volume bin list --json kept > left
         """
     )
     (left,) = json.loads((site.node.folder / "left").read_text())

@@ -57,18 +57,16 @@ async def test_the_bin_lists_kept_volumes_and_spares_them(run, cli, cluster):
     for id, kind, verb in (("a", "fast", "delete"), ("b", "fast", "deregister"), ("c", "plain", "deregister")):
         await run(f"create {id} --class {kind}")
         await run(f"{verb} {id}")
-    for words, fates in (("bin list --kept", ["UTC", "never", "never"]), ("bin list", ["UTC"])):
-        assert [line.split()[-1] for line in (await run(words)).splitlines()] == ["Destroyed", *fates]
-    for words, ids in (("b", "b"), ("--kept", "abc"), ("", "a")):
-        listed = await cli("volume", "bin", "list", "--json", *words.split())
-        assert ([row["ID"] for row in json.loads(listed.stdout)], "--kept" in listed.stderr) == (list(ids), not words)
+    assert [line.split()[-1] for line in (await run("bin list")).splitlines()] == ["Destroyed", "UTC", "never", "never"]
+    for words, ids in (("b", "b"), ("", "abc"), ("--filter InBin==true", "a")):
+        assert [row["ID"] for row in json.loads(await run(f"bin list --json {words}"))] == list(ids)
     for words in ("a b c", "b", "", "--disk pid-2"):
         emptied = await cli("volume", "bin", "empty", *words.split())
         assert emptied.code == (1 if words else 0)
         assert "--kept" in emptied.stderr
         assert sorted(cluster.driver.disks) == ["pid-2", "pid-3"]
     await run("bin empty --kept b c")
-    assert (cluster.driver.disks, await run("bin list --kept")) == ({}, "")
+    assert (cluster.driver.disks, await run("bin list")) == ({}, "")
 
 
 async def test_several_entries_go_at_once(run):
@@ -76,7 +74,7 @@ async def test_several_entries_go_at_once(run):
         await run(f"create {id} --class plain")
         await run(f"deregister {id}")
     assert "no volume nothing" in await run("bin forget a nothing b", code=1)
-    assert await run("bin list --kept") == ""
+    assert await run("bin list") == ""
 
 
 async def test_several_snapshots_go_at_once(run):

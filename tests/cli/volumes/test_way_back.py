@@ -6,7 +6,9 @@ import json
 import pytest
 
 from tests.cli.volumes.helpers import WRITABLE
+from tests.registry.api.events.listening import listen
 from tests.registry.http.conftest import quiet_log
+from tests.registry.http.guarded import MANAGEMENT, with_token
 from volstore.client import HttpError, KeptVolume, SyncClient
 
 __all__ = ["quiet_log"]
@@ -39,11 +41,11 @@ async def test_a_kept_volume_is_listed_restored_deleted_or_forgotten(run, cluste
         await run(f"create {id} --class plain")
         await run(f"deregister {id}")
     assert "volstore volume restore -- a" in await run("create a --class plain", code=1)
-    assert [line.split()[0] for line in (await run("bin list --kept")).splitlines()] == ["ID", "a", "b", "c"]
+    assert [line.split()[0] for line in (await run("bin list")).splitlines()] == ["ID", "a", "b", "c"]
     assert 'under the ID "z"' in await run("restore a --as z")
     await run("bin empty --kept b")
     await run("bin forget c")
-    assert (sorted(cluster.driver.disks), await run("bin list --kept")) == (["pid-1", "pid-3"], "")
+    assert (sorted(cluster.driver.disks), await run("bin list")) == (["pid-1", "pid-3"], "")
 
 
 async def test_the_advice_for_a_kept_disk_destroys_no_other_disk_of_its_id(run, cluster):
@@ -193,3 +195,23 @@ async def test_class_apply_shows_what_a_file_leaves_out(cli, cluster):
     assert (planned.code, planned.stdout) == (2, f"{change}1 to create or change; nothing was changed\n")
     assert (await cli("class", "apply", "-", stdin=file)).stderr == planned.stderr + change
     assert (await cli("class", "apply", "--dry-run", "-", stdin=file)).code == 0
+
+
+async def test_events_have_the_historys_words_for_what_a_volumes_rows_dont_show(run, cluster):
+    for words in ("create db --class fast", "protect db", "unprotect db", "delete db", "restore db"):
+        await run(words)
+    async with listen(cluster.api, "topic=CSIVolume", **with_token(MANAGEMENT)) as stream:
+        told = [summary for _, _, summary in await stream.summaries(5)]
+    assert told == await history(cluster, "PlainSummary")
+    assert told[1:] == ["protected", "unprotected", "deleted into the bin", "restored from the disk pid-1 in the bin"]
+
+
+@pytest.mark.parametrize(("changes", "marked"), [(3, []), (4, []), (5, [1])])
+async def test_a_history_says_where_it_has_dropped_changes(run, cli, cluster, changes, marked):
+    """The dropped register is rebuilt from the volume's row, so that alone leaves no gap."""
+    assert (await cli("operator", "history", "set", "--changes", "4")).code == 0
+    await run("create db --class fast")
+    for number in range(changes):
+        await run("unprotect db" if number % 2 else "protect db")
+    assert [place for place, is_marked in enumerate(await history(cluster, "GapBefore")) if is_marked] == marked
+    assert ("may be missing" in (await cli("volume", "history", "db")).stderr) == bool(marked)

@@ -50,7 +50,9 @@ def put(page: Page, path: str, body: Any) -> None:
 @pytest.fixture(scope="package")
 def browser() -> Iterator[Browser]:
     # One renderer for each profile: see `Tabs`.
-    with launched("--renderer-process-limit=1", f"--host-resolver-rules=MAP {STRANGER} 127.0.0.1") as started:
+    # No profile's option reaches a shared worker, so the browser itself must accept the clusters' own authorities.
+    flags = "--renderer-process-limit=1", "--ignore-certificate-errors"
+    with launched(*flags, f"--host-resolver-rules=MAP {STRANGER} 127.0.0.1") as started:
         yield started
 
 

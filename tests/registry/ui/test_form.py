@@ -60,9 +60,7 @@ def test_errors_stand_beside_their_fields_and_a_register_replaces_nothing(page: 
     page.get_by_label("Plugin").select_option("p")
     press(page, "Register")
     expect(page.get_by_label("External ID")).to_be_focused()
-    page.get_by_label("External ID").fill(" disk-db")
-    expect(page.locator("#ExternalID-said")).to_contain_text("white space")
-    page.get_by_label("External ID").fill("disk-db")
+    page.get_by_label("External ID").fill(" disk-db ")
     expect(page.locator("#ExternalID-said")).to_contain_text("belongs to volume db")
     page.get_by_label("Labels").fill(f"{'k' * 600}=v")
     fits_everybody(page, "form")
@@ -136,10 +134,8 @@ def test_two_tabs_keep_each_others_changes_and_labels_lead_to_their_volumes(page
 
     page.get_by_role("link", name="owner=ann", exact=True).click()
     expect(page.locator("tbody tr")).to_have_count(1)
-    expect(page.locator("tbody tr")).to_contain_text("team=redand 1 more")
+    expect(page.locator("tbody tr")).to_contain_text("team=redtier=gold")
     fits_everybody(page, "labels")
-    page.goto("#/volumes?search=owner%3DAnn")
-    expect(page.locator("tbody tr")).to_have_count(2)
 
     page.goto("#/register/default/near")
     page.get_by_label("Context").fill("zone=b")

@@ -152,12 +152,26 @@ def test_a_slow_overview_is_loaded_again_as_soon_as_the_leader_is_lost(page, clu
 def test_commands_name_the_server_in_use_and_not_the_dead_one(page, cluster):
     open_volumes(page, cluster.reader)
     page.goto("#/volumes/default/db")
-    command = page.get_by_label("volstore", exact=True)
-    expect(command).to_contain_text(f"--address={cluster.servers[0].url} ")
+    command = page.get_by_label("On another machine, run this first", exact=True)
+    expect(command).to_contain_text(f"VOLSTORE_ADDR={cluster.servers[0].url}")
     kill(cluster.servers[0])
-    expect(command).to_contain_text(re.compile("|".join(f"--address={one.url} " for one in cluster.servers[1:])))
+    expect(command).to_contain_text(re.compile("|".join(f"VOLSTORE_ADDR={one.url}" for one in cluster.servers[1:])))
 
 
-def test_a_visitor_without_a_token_is_not_said_to_be_signed_in(page, cluster):
-    page.goto("#/access")
-    expect(page.locator(".head")).to_contain_text("You are not signed in")
+def test_a_visitor_gets_the_form_also_without_a_leader(page, cluster):
+    for server in cluster.servers[1:]:
+        silence(server)
+    page.goto("#/volumes")
+    says(page, "s1 knows of no leader")
+    expect(page.get_by_label("Token")).to_be_focused()
+
+
+def test_the_overview_never_says_that_all_is_well_beside_a_server_that_is_gone(page, cluster):
+    open_volumes(page, MANAGEMENT)
+    page.goto("#/")
+    expect(page.get_by_role("heading", level=1)).to_contain_text("No problems")
+    page.route("**/v1/operator/health*", lambda route: None)  # Health waits for the lost server.
+    kill(cluster.servers[2])
+    expect(page.get_by_role("region", name="Cluster")).to_contain_text("gone")
+    expect(page.get_by_role("heading", level=1)).to_have_text("s3 is gone")
+    expect(page.locator(".head")).not_to_contain_text("can survive")

@@ -103,6 +103,16 @@ def test_the_bin_and_a_snapshot_bring_back_the_bytes_of_their_moments(page, host
     assert read(page, host, "orders") == {"data": MONDAY}
 
 
+def test_a_volume_grows_and_keeps_its_bytes(page, host):
+    create(page, "logs", "safe")
+    write(page, host, "logs", MONDAY)
+    press(page, "Grow")
+    submit(page, {"New size": "3GiB"})
+    expect(card(page, "Details")).to_contain_text(re.compile(r"Capacity3 GiB"))
+    assert read(page, host, "logs") == {"data": MONDAY}
+    expect(page).to_have_title("logs · volstore")
+
+
 def test_a_delete_without_a_bin_destroys_that_disk_and_no_other(page, host):
     for volume, content in (("cache2", MONDAY), ("cache", TUESDAY)):
         create(page, volume, "scratch")

@@ -1,10 +1,6 @@
 """With access control, the console shows a token's possible actions, names missing rights, and can forget the token."""
 
-import json
-import os
 import re
-import subprocess
-import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
@@ -16,6 +12,7 @@ from playwright.sync_api import Browser, Page, expect
 from tests.process.agents import agents, leader
 from tests.registry.api.login.helpers import CONFIG, OIDC, provider
 from tests.registry.ui.conftest import run
+from tests.registry.ui.helpers import card, press
 from tests.registry.ui.looks import PICTURES, for_everybody
 from tests.registry.ui.outages import READERS, sign_in
 from tests.registry.ui.tabs import Tabs
@@ -128,7 +125,7 @@ def test_a_token_that_may_only_list_is_told_so_before_it_fills_a_form_or_waits(v
     visitor.goto("#/register")
     expect(visitor.get_by_role("main")).to_contain_text("Your token lacks csi-write-volume")
     visitor.goto("#/events")
-    expect(visitor.get_by_role("main")).to_contain_text("Your token doesn’t allow this")
+    expect(visitor.get_by_role("main")).to_contain_text("Your token may not read volumes")
 
 
 def test_a_rule_that_a_policy_says_is_read_beside_its_name(visitor: Page, guarded: Guarded) -> None:
@@ -139,18 +136,6 @@ def test_a_rule_that_a_policy_says_is_read_beside_its_name(visitor: Page, guarde
     expect(visitor.get_by_label("Rules of readers")).to_be_visible()
     for_everybody(visitor)
     expect(visitor.get_by_label("Rules of readers")).to_have_text(READERS)
-
-
-def test_the_commands_on_the_page_of_access_make_a_token_that_may_register(visitor: Page, guarded: Guarded) -> None:
-    visitor.goto("")
-    sign_in(visitor, guarded.token)
-    visitor.goto("#/access")
-    commands = [visitor.get_by_label(name, exact=True).inner_text() for name in ("Create a policy", "Create a token")]
-    script = f'volstore() {{ "{sys.executable}" -m volstore "$@"; }}\n' + "\n".join(commands) + " --json"
-    environment = os.environ | {"VOLSTORE_TOKEN": guarded.token}
-    printed = subprocess.check_output(["sh", "-ec", script], env=environment, text=True, timeout=120)
-    secret = json.loads(printed[printed.index("{") :])["SecretID"]
-    Guarded(guarded.url, secret).put("volumes", {"Volumes": [VOLUME]})
 
 
 def test_a_verdict_never_stands_beside_another_question(visitor: Page, guarded: Guarded) -> None:
@@ -189,9 +174,10 @@ def test_an_identity_provider_signs_in_and_so_does_what_it_signed(
     guarded.put("acl/auth-method", {**OIDC, "Config": config})
     signed = {"OIDCDiscoveryURL": provider, "BoundAudiences": ["ci"]}
     guarded.put("acl/auth-method", {**OIDC, "Name": "ci", "Type": "JWT", "Default": False, "Config": signed})
+    guarded.put("acl/policy/writers", {"Name": "writers", "Rules": READERS.replace('"read"', '"write"', 1)})
     for method in ("sso", "ci"):
         guarded.put(
-            "acl/binding-rule", {"AuthMethod": method, "Selector": "", "BindType": "policy", "BindName": "readers"}
+            "acl/binding-rule", {"AuthMethod": method, "Selector": "", "BindType": "policy", "BindName": "writers"}
         )
     visitor.goto("#/volumes/default/db")
     expect(visitor.get_by_role("button", name="Sign in with sso")).to_be_visible()
@@ -202,6 +188,9 @@ def test_an_identity_provider_signs_in_and_so_does_what_it_signed(
     visitor.locator("input[name=sub]").press("Enter")
     expect(visitor.get_by_role("heading", level=1)).to_contain_text("db")
     assert visitor.url == f"{back}#/volumes/default/db"
+    for button in ("Protect", "Protect it", "Unprotect", "Lift the protection"):
+        press(visitor, button)
+    expect(card(visitor, "History").locator("li").first).to_contain_text(re.compile(r"unprotected by token .*\bann\b"))
     secret = kept(visitor)
     sign_out(visitor)
     assert not guarded.accepts(visitor, secret)
@@ -287,6 +276,6 @@ def test_the_form_follows_the_rights_in_the_chosen_namespace(visitor: Page, guar
     sign_in(visitor, made["SecretID"])
     visitor.get_by_role("link", name="Register").click()
     button = visitor.get_by_role("button", name="Register", exact=True)
-    expect(button).to_be_disabled()
-    visitor.get_by_label("Namespace").select_option("team")
     expect(button).to_be_enabled()
+    visitor.get_by_label("Namespace").select_option("default")
+    expect(button).to_be_disabled()

@@ -44,6 +44,9 @@ READS_PROD = 'namespace "prod" { capabilities = ["csi-read-volume"] }'
         (READS_PROD, "namespace=prod", False),
         (READS_PROD, "topic=*&namespace=prod", False),
         (READS_PROD, "topic=ACLToken", False),
+        (READS_PROD, "all_allowed=true&namespace=*", True),
+        (READS_PROD, "all_allowed=true&topic=ACLToken", False),
+        ('agent { policy = "read" }', "all_allowed=true&namespace=*", False),
         (READS_PROD, "topic=Job", False),
         ('plugin { policy = "read" }', "topic=CSIPlugin", True),
         ('plugin { policy = "list" }', "topic=CSIPlugin", False),
@@ -60,6 +63,18 @@ async def test_every_topic_takes_its_right(api: Api, rules: str, query: str, all
     else:
         status, _, text = await api.get(f"{STREAM}?{query}", **with_token(secret))
         assert (status, text) == DENIED
+
+
+async def test_a_stream_of_all_allowed_topics_has_no_others(api: Api) -> None:
+    secret = client(api, 1, 'node { policy = "read" }')
+    async with listen(api, "all_allowed=true&namespace=*", **with_token(secret)) as stream:
+        assert await stream.line() == {}
+        api.registry.apply(PutAuthMethod("sso", "OIDC", "local", 3600 * 10**9, MethodConfig(), b"key"))
+        await api.do("PUT", "/v1/node/late", json={"Name": "late"}, **with_token(MANAGEMENT))
+        topics = set()
+        while "late" not in (found := {one["Key"]: one["Topic"] for one in (await stream.told())["Events"]}):
+            topics |= set(found.values())
+        assert topics | {found["late"]} == {"Node"}
 
 
 async def test_changes_of_access_control_show_no_secret(api: Api) -> None:

@@ -7,6 +7,7 @@ import pytest
 
 from volstore.registry.api.search import catalog as volume_catalog
 from volstore.registry.api.search.catalog import TimeSlice, VolumeCatalog, searched_text
+from volstore.registry.api.search.terms import Terms
 from volstore.registry.api.search.volumes import SORTS, Wanted, matching
 from volstore.registry.core.state import State
 from volstore.registry.core.volumes.queries import VolumeQuery
@@ -44,7 +45,7 @@ def scan(state: State, wanted: Wanted) -> tuple[list[Volume], int]:
     found = [
         row
         for row in state.volumes(VolumeQuery())
-        if row.namespace != "y" and all(word in searched_text(row) for word in wanted.words)
+        if row.namespace != "y" and all(word in searched_text(row) for word in wanted.terms.words)
     ]
     found.sort(key=SORTS[wanted.sort] or (lambda row: (row.namespace, row.id)), reverse=wanted.reverse)
     return found[wanted.offset :][: wanted.size], len(found)
@@ -56,7 +57,7 @@ async def test_a_search_equals_a_scan_after_writes_cancelled_searches_and_new_st
     for _ in range(120):
         wanted = Wanted(
             VolumeQuery(),
-            words=tuple(draw.sample("abc1", draw.randrange(3))),
+            terms=Terms.of(" ".join(draw.sample("abc1", draw.randrange(3)))),
             sort=draw.choice(("id", "name", "capacity")),
             reverse=draw.random() < 0.5,
             size=draw.choice((1, 3, 50)),
