@@ -66,7 +66,7 @@ def test_the_page_of_a_proxy_is_no_list_of_members(page):
     page.goto("#/volumes")
     listed = page.evaluate("""async () => {
       const api = await import(new URL('api.js', document.querySelector('script[type=module]').src))
-      return api.listMembers(new AbortController().signal)
+      return api.fromServer('members', new AbortController().signal)
     }""")
     assert listed == ""
 

@@ -24,7 +24,7 @@ from tests.registry.ui.fleet import BROKEN, allocation, allocation_id, node_id, 
         ("holders", "Who holds what", "shared by several"),
         ("access", "Access", "Access control is off"),
         ("nowhere", "There is no such page", "#/nowhere"),
-        ("volumes/default/none", "none", "volume not found"),
+        ("volumes/default/none", "none", "Volume not found"),
     ],
 )
 def test_a_page_answers_its_question(page: Page, address: str, heading: str, text: str) -> None:

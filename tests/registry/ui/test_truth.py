@@ -33,7 +33,7 @@ def test_the_overview_tells_of_dead_nodes_and_of_its_own_failures(page: Page, ho
     send(host.url, "node/b/status", {"Status": "down"})
     expect(page.locator(".problems")).to_contain_text(re.compile("Host a is down.*volstore node remove.*Host b is"))
     page.route("**/v1/operator/health*", lambda route: route.fulfill(status=500, body="internal error"))
-    expect(page.get_by_role("alert")).to_contain_text("internal error")
+    expect(page.get_by_role("alert")).to_contain_text("Internal error")
     expect(page.get_by_role("main")).not_to_contain_text("Your token")
     for id in "abc":
         send(host.url, f"node/{id}", method="DELETE")
@@ -103,10 +103,10 @@ def test_lists_say_where_they_are_cut_and_no_page_lies_past_their_end(page: Page
         send(host.url, f"volume/csi/{id}", method="DELETE")
     page.goto("#/bin?search=many-")
     expect(page.locator(".head")).to_contain_text(re.compile("On this page: 100 volumes.*More follow"))
-    expect(page.locator("tbody tr").first).to_contain_text("stays until you delete it")
+    expect(page.locator("tbody tr").first).to_contain_text("stays until you forget it")
     page.get_by_role("link", name="Next").click()
     expect(page.locator("tbody tr")).to_have_count(1)
-    send(host.url, "volume/csi/many-100/restore")
+    send(host.url, "volume/csi/many-000/restore")
     expect(page.locator("tbody tr")).to_have_count(100)
 
 
