@@ -12,7 +12,7 @@
  *   act: (chosen: Record<string, any>, write: Write) => Promise<unknown>}} Question
  *   `does`, `leaves`: the buttons' texts. `typed`: a text to type before an action that can't be undone. `skips` of an
  *   option: what it leaves out. `about`: what the dialog shows (conditions.js). `act` gets the fields' texts without
- *   the blanks around them, whether each option was chosen, and the function for its writes, which adds that condition.
+ *   typed blanks around them, whether each option was chosen, and the function for its writes, which adds that condition.
  */
 
 import { attempt, get, Refused, segment, session } from '../api.js'
@@ -148,7 +148,10 @@ export function confirm(question) {
     if (!ready()) return
     const given = new FormData(/** @type {HTMLFormElement} */ (form))
     const chosen = Object.fromEntries([
-      ...fields.map(({ name }) => [name, String(given.get(name) ?? '').trim()]),
+      ...fields.map(({ name, value }) => [
+        name,
+        given.get(name) === value ? value : String(given.get(name) ?? '').trim(),
+      ]),
       ...options.map(({ name }) => [name, given.has(name)]),
     ])
     const mine = { stop: new AbortController(), sent: false }
