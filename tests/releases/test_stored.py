@@ -198,7 +198,7 @@ def test_a_node_agent_keeps_its_identity_and_its_records(release, tmp_path, monk
         assert [bool(LastBoot(directory, boot).attributes()) for boot in ("b", "next")] == [False, True]
     if release in SINCE_LEVEL_15:
         tunnel = TunnelStore(directory, found.id)
-        kept = {"private key": tunnel.key_file().read_text(), "stored": msgspec.to_builtins(tunnel.stored)}
+        kept = {"private key": f"{tunnel.private_key()}\n", "stored": msgspec.to_builtins(tunnel.stored)}
         assert list(losses(expected["tunnel"], kept, ())) == []
         stopped = BareContainers(directory / "bare-containers.json", tuple)._stopped
         assert list(losses(expected["bare"], json.loads(msgspec.json.encode(stopped)), (), "bare")) == []

@@ -136,10 +136,9 @@ def test_a_failed_disk_disconnects_only_a_primary_and_drbd_need_not_wait(
     (drbdsetup := tmp_path / "drbdsetup").write_text(f'#!/bin/sh\ncat /dev/fd/{gate}\necho "$@" >/dev/fd/{saying}\n')
     drbdsetup.chmod(0o700)
     environment = {"PATH": f"{tmp_path}:{os.defpath}"}
-    with os.fdopen(opening, "w") as opened, os.fdopen(gate), os.fdopen(saying, "w"):
+    with os.fdopen(opening, "w"), os.fdopen(gate), os.fdopen(saying, "w"):  # drbdsetup waits for the end of this.
         command = [handlers.install(), "local-io-error", f"minor-{minor}"]
         assert subprocess.call(command, env=environment, pass_fds=[saying, gate], timeout=60) == 0
-        opened.write("go on")
     with os.fdopen(said) as lines:
         assert lines.read() == "disconnect ipv6:[fe80::2%7]:7800 ipv6:[fe80::4%7]:7800 --force=yes\n" * disconnects
     assert handlers.waiting() == {}
