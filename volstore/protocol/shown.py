@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from volstore.protocol.volume_users import BACKUP_USER, CONTAINER, FSTAB, LONGEST_PATH, MOUNT, SERVICE, User, listed
 
 PLACES_CURE = (
-    "If a place has data already, or the image has files there, copy those into the new folder while the service is "
-    "stopped. If the service needs nothing of a place after a move, mount it read-only (:ro), bind a folder below "
+    "The next install offers to copy the present data of these places, so leave the containers as they are. "
+    "If the service needs nothing of a place after a move, mount it read-only (:ro), bind a folder below "
     "/var/cache or /var/log, or put a tmpfs there with `--tmpfs PATH`. In a Compose file, write `tmpfs: [PATH]`, and "
     "run `docker compose rm -f PART` on each host while the service is stopped, because Compose would put the earlier "
     "container's volume in place of the tmpfs. "

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from volstore.common.host_paths import DEFAULT_SOCKET
-from volstore.protocol import control_socket
+from volstore.protocol import control_socket, refusals
 from volstore.terminal.output import Failed
 
 _SETTINGS = Path("/etc/volstore")
@@ -24,6 +24,10 @@ class NoAgent(Failed):
         self.broke_off = broke_off
 
 
+class Taken(Failed):
+    """Another user has the volume."""
+
+
 def ask(path: Path, request: dict[str, Any], *, tells: bool = False) -> Iterator[dict[str, Any]]:
     """Send a request to the node agent, and yield the lines of its answer. The last line has the key "Done".
 
@@ -36,7 +40,7 @@ def ask(path: Path, request: dict[str, Any], *, tells: bool = False) -> Iterator
             for said in lines:
                 yield said
     except control_socket.Refused as error:
-        raise Failed(f"Error: {error}") from None
+        raise (Taken if error.reason == refusals.TAKEN else Failed)(f"Error: {error}") from None
     except OSError as error:
         raise NoAgent(
             f"Error: no node agent answers at {path} ({error.strerror or error}): {_way_to_an_agent(path)}",

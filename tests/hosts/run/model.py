@@ -13,6 +13,7 @@ import shutil
 import signal
 import sys
 from collections import Counter
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -106,9 +107,11 @@ class ModelChildren:
             process.end(status)
         return process
 
-    def fork(self, write):
+    def fork(self, call):
         process = ModelProcess(self._host, "write", None)
-        if (status := write()) is not None:
+        if not isinstance(call, partial):  # A look at the volume's files is no process that a test cares about.
+            self._host.processes.remove(process)
+        if (status := call()) is not None:
             process.end(status)
         return process
 

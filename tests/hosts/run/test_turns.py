@@ -311,3 +311,10 @@ def test_a_host_without_a_link_gives_its_turn_up_only_if_that_helps(host, relief
     host.network.change(has_link=True)
     host.wait(1.5)
     assert (host.has_released, host.agent.standing["Obstacle"]) == (leaves, "")
+
+
+@pytest.mark.parametrize(("is_service", "starts"), [(True, 0), (False, 1)])
+def test_only_a_job_starts_on_an_unfinished_copy(host, tmp_path, is_service, starts):
+    (tmp_path / "db/.volstore-copy").mkdir(parents=True)
+    host.start("mydb", {"IsService": is_service}, paths={"db": str(tmp_path / "db")})
+    assert (host.starts, "hasn't finished copying" in host.agent.standing["Obstacle"]) == (starts, is_service)
