@@ -29,6 +29,9 @@ class Unit(run_unit.RunUnit):
     def runs(self, command, directory):
         return True
 
+    def main_pid(self):
+        return 1
+
     def restart(self):
         self.phases, self.restarts = iter(self.restarted), self.restarts + 1
 

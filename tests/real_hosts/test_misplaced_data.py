@@ -74,9 +74,9 @@ def test_the_cures_of_a_podman_service_let_its_rows_follow(hosts, service):
     for host in hosts:
         host.sh("podman load -i /srv/shared/images")
     for host in hosts:
-        bind, _, hook, create = cures(service.refused(f"{run} app:two", on=host))
+        bind, _, create = cures(service.refused(f"{run} app:two", on=host))
         host.sh(create)
-        service.install(f"{run} {bind} app:two", hook, on=[host])
+        service.install(f"{run} {bind} app:two", on=[host])
     follows(service, "database")
 
 
@@ -94,13 +94,14 @@ def test_the_cures_of_a_project_let_its_rows_follow_and_health_names_a_later_edi
     a.sh(f"docker volume create {uploads}")
     service.lab.register(uploads)
     service.compose(volumes, **parts)
-    bind, remove, name = cures(refusal := service.refused("docker compose up"))
-    a.sh(remove)
+    bind, _ = cures(refusal := service.refused("docker compose up"))
+    a.sh(re.search("delete that data with `(.*?)`", refusal)[1])
     parts["db"]["volumes"] = [bind.removeprefix("- ")]
-    parts["broker"] |= dict([name.split(": ")])
     service.compose(volumes, **parts)
     service.install("docker compose up")
+    service.type(a, "docker compose up -d")  # The owner's own command gives the broker the same host name.
     follows(service, "broker/broker")
+    assert [folder.name for folder in (service.files / "broker").iterdir()] == ["broker"]
     assert len(service.starts(f"{service.name}_pgdata")) == 2
     assert (service.lab.shared / uploads / "starts").read_text().split() == ["app:1"] * 2
 

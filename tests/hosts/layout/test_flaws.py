@@ -27,7 +27,6 @@ THINGS = {
         "app": {"Config": {}},
         "mongo": {"Config": {"Volumes": {"/data/db/": {}}}},
         "grafana": {"Config": {"Volumes": {"/lib": {}}, "User": "472:0"}},
-        "distroless": {"Config": {"Volumes": {"/lib": {}}, "User": "nonroot"}},
     },
     "volume": {
         "old": {"Driver": "local"},
@@ -120,8 +119,6 @@ async def test_a_sound_command_has_no_flaw(flaws, line):
         (f"{RUN} -v /opt/app.conf:/config/users_database.yml app", "add :ro"),
         (f"{RUN} -v /opt/app.conf:/app/config.db app", "the file /opt/app.conf"),
         (f"{RUN} --volume-driver volstore -v old:/a app", "docker volume rm old`"),
-        (f"{RUN} grafana", "--on-start 'mkdir -p /srv/db/lib && chown 472 /srv/db/lib'"),
-        (f"{RUN} distroless", "If the image has no program id, leave that out, and copy the folder from the image"),
         (f"{RUN} grafana", "also replace that mount by `-v /srv/db/data:/data`"),
         (f"{RUN} --network host app", "add `--hostname volstore-db --add-host volstore-db:127.0.0.1`"),
         (f"{RUN} --uts host app", "remove `--uts host`"),
@@ -135,7 +132,7 @@ async def test_a_sound_command_has_no_flaw(flaws, line):
         ("podman run -v /srv/db:/data --pod lending app", "the local volume lent"),
         ("podman run -v /srv/db:/data --pod loose app", "add `--hostname volstore-db`"),
         ("podman run -v /srv/db:/data --pod open app", "remove `--uts host`"),
-        ("podman run -v /srv/db:/data mongo", "--on-start 'mkdir -p /srv/db/db'"),
+        (f"{RUN} -v /opt/acme.json:/acme.json app", "replace that mount by `-v /srv/db/acme/acme.json:/acme.json`"),
     ],
 )
 async def test_a_flaw_of_a_command_is_named_with_its_cure(flaws, line, words):
@@ -188,6 +185,7 @@ DB = {"image": "app", "hostname": "db", "volumes": [mount("/srv/db/pg", "/data")
     [
         ({"web": {"image": "app", "volumes_from": ["db:ro"]}}, []),
         ({"web": {"image": "mongo", "tmpfs": "/data/db"}}, []),
+        ({"model": {"provider": {"type": "model"}}}, []),
         ({"web": {"image": "app", "volumes_from": ["db"], "network_mode": "service:db"}}, []),
         ({"web": {"image": "app", "volumes_from": ["db"]}}, ["add `hostname: web` to web"]),
         ({"web": {"image": "app", "volumes_from": ["db"], "network_mode": "host"}}, ['["web:127.0.0.1"]` to web']),
@@ -209,13 +207,22 @@ DB = {"image": "app", "hostname": "db", "volumes": [mount("/srv/db/pg", "/data")
 )
 async def test_a_project_gets_all_its_cures_at_once(flaws, parts, cures):
     volumes = {"ours": {"name": "old", "driver": "volstore"}, "files": {"name": "shop_files"}}
-    found = await flaws("docker compose up", {"services": {"db": DB} | parts, "volumes": volumes})
+    found = await flaws("docker compose up", {"services": {"db": DB} | parts, "volumes": volumes}, pull=print)
     assert [cure in flaw for cure, flaw in zip(cures, found, strict=True)] == [True] * len(cures), found
 
 
-@pytest.mark.parametrize(("engine", "number"), [("docker", 0), ("podman", 1)])
-async def test_only_podman_is_refused_a_part_that_always_restarts(flaws, engine, number):
-    assert len(await flaws(f"{engine} compose up", {"services": {"db": DB | {"restart": "always"}}})) == number
+@pytest.mark.parametrize(
+    ("engine", "policy", "number"),
+    [
+        ("docker", {"restart": "always"}, 0),
+        ("podman", {"restart": "always"}, 1),
+        ("podman", {"restart": "unless-stopped"}, 1),
+        ("podman", {"deploy": {"restart_policy": {"condition": "any"}}}, 1),
+        ("podman", {"restart": "always", "deploy": {"restart_policy": {"condition": "on-failure"}}}, 0),
+    ],
+)
+async def test_only_podman_is_refused_a_part_that_a_boot_would_start(flaws, engine, policy, number):
+    assert len(await flaws(f"{engine} compose up", {"services": {"db": DB | policy}})) == number
 
 
 def test_links_are_followed_up_to_the_services_path_and_no_further(tmp_path, monkeypatch):

@@ -13,13 +13,12 @@ import shutil
 import signal
 import sys
 from collections import Counter
-from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
 from tests.hosts.run.model_docker import ModelDocker
 from tests.simulation.loop import NodeLoop, Scheduler
-from volstore.hosts.layout import gathering
+from volstore.hosts.layout import folders, gathering
 from volstore.hosts.run.checks import Health
 from volstore.hosts.run.runner import Runner
 from volstore.hosts.run.service import Service
@@ -107,13 +106,14 @@ class ModelChildren:
             process.end(status)
         return process
 
-    def fork(self, call):
+    def fork(self, write):
         process = ModelProcess(self._host, "write", None)
-        if not isinstance(call, partial):  # A look at the volume's files is no process that a test cares about.
-            self._host.processes.remove(process)
-        if (status := call()) is not None:
+        if (status := write()) is not None:
             process.end(status)
         return process
+
+    async def call(self, function, *arguments):
+        return function(*arguments)
 
     async def output_of(self, words, seconds, **how):
         if words[0] == "find":
@@ -264,7 +264,9 @@ class ModelHost:
     def start(self, command="mydb", told=None, **options):
         """Start a run with these fields of `Service`. It gets its turn at once, unless it is `told` otherwise."""
         service = Service(command=shlex.split(command), **_OPTIONS | options)
-        self.run = self.loop.create_task(Runner(Path("/nonexistent/socket"), service, gathering.watch).run())
+        self.run = self.loop.create_task(
+            Runner(Path("/nonexistent/socket"), service, gathering.watch, folders.prepare).run()
+        )
         self.agent.tell(**told or {})
 
     def wait(self, seconds=MOMENT):
@@ -383,3 +385,4 @@ class ModelHost:
             is_at_work=lambda *_: self.owner_runs_compose,
             _SOCKET=os.devnull,
         )
+        patch(folders, _is_in_use=lambda *_: True)

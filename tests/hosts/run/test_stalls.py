@@ -16,7 +16,7 @@ def turn_after(news, *, has_stood_still, storage_seconds=0):
     news.standstills = SimpleNamespace(are_unsettled=has_stood_still)
     service = replace(service_of("true"), storage_seconds=storage_seconds)
     parts = {"holds": {}, "directories": {"db": "/"}, "cgroup": None, "engines": None, "network": None}
-    return Turn(service, news, None, SimpleNamespace(output_of=None), **parts)
+    return Turn(service, news, None, SimpleNamespace(output_of=None), prepare=None, **parts)
 
 
 @pytest.mark.parametrize("has_stood_still", [True, False])

@@ -1,0 +1,37 @@
+"""The install makes what a service's containers need, and fails if the service doesn't come up."""
+
+import pytest
+
+from tests.parts import nightly
+from tests.real_hosts.services import hosts, service
+
+__all__ = ["hosts", "service"]
+
+
+@pytest.mark.parametrize("engine", ["docker", *nightly(["podman"])])
+def test_an_image_with_a_user_gets_the_volumes_top_a_new_folder_and_a_new_file(hosts, service, engine):
+    a = hosts[0]
+    a.write("/root/user/etc/passwd", "root:x:0:0::/:/bin/sh\nlegit:x:7:7::/:/bin/sh\ngit:x:1000:1001::/:/bin/sh\n")
+    a.sh("cp /root/bb.tar /root/user.tar; tar -C /root/user -rf /root/user.tar ./etc/passwd")
+    a.sh(f"{engine} import -c 'ENV PATH=/bin DATA=/data' -c 'USER git' /root/user.tar rootless")
+    binds = f"-v {service.path}:/top -v {service.path}/git/data:/data -v {service.path}/acme.json:/acme.json"
+    assert "running:" in service.install(f"{engine} run --name db --network none {binds} rootless serve", on=[a])
+    found = a.sh(f"cd {service.path}; stat -c '%u:%g %F' . git/data git/data/starts acme.json").splitlines()
+    assert found == [f"1000:1001 {kind}" for kind in ("directory", "directory", "regular file", "regular empty file")]
+
+
+def test_a_command_that_docker_refuses_fails_the_install_with_dockers_words(service):
+    refusal = service.refused(f"docker run --name db --network lacking -v {service.path}:/data app:1")
+    assert "network lacking not found" in refusal
+
+
+def test_a_part_that_keeps_crashing_fails_the_install_until_it_is_mended(hosts, service):
+    web = {"image": "app:1", "volumes": [f"{service.path}/web:/data"], "user": "33"}
+    db = {"image": "app:1", "restart": "unless-stopped", "command": "sh -c 'echo no such table >&2; exit 3'"}
+    service.compose(web=web, db=db)
+    refusal = service.refused("docker compose up -d")
+    assert ("no such table" in refusal, "keeps crashing" in refusal) == (True, True), refusal
+    service.compose(web=web, db=db | {"command": "sleep 600"})
+    service.install("docker compose up -d", on=hosts[:1])
+    assert (service.files / "web").stat().st_uid == 33
+    service.is_healthy()
