@@ -35,3 +35,19 @@ def test_a_part_that_keeps_crashing_fails_the_install_until_it_is_mended(hosts, 
     service.install("docker compose up -d", on=hosts[:1])
     assert (service.files / "web").stat().st_uid == 33
     service.is_healthy()
+
+
+def test_a_standby_that_lacks_a_bound_file_is_refused_at_the_install_and_later(hosts, service):
+    a, b = hosts
+    service.compose(web={"image": "app:1", "volumes": [f"{service.path}:/data", "./Caddyfile:/etc/Caddyfile:ro"]})
+    service.write("Caddyfile", "settings", on=[a])
+    service.install("docker compose up", on=[a])
+    assert f"this host lacks {service.directory}/Caddyfile" in service.refused("docker compose up", on=b)
+    service.write("Caddyfile", "settings", on=[b])
+    service.install("docker compose up", on=[b])
+    service.type(b, "mv Caddyfile away")
+    service.has("standby-unfit", "Caddyfile")
+    assert "Caddyfile" in service.refusal(b)
+    service.type(b, "mv away Caddyfile")
+    service.is_healthy()
+    service.move(b)

@@ -19,6 +19,10 @@ HOST = {
     "/opt/acme.json": ("ext4", Sort.FILE),
     "/opt/socket": ("ext4", Sort.SPECIAL),
     "/nas/films": ("nfs4", Sort.FOLDER),
+    "/opt/Caddyfile": ("ext4", Sort.MISSING),
+    "/opt/new": ("ext4", Sort.MISSING),
+    "/opt/prometheus.yml": ("ext4", Sort.STAND_IN),
+    "/var/log/app": ("ext4", Sort.MISSING),
     "/sys/fs": ("sysfs", Sort.FOLDER),
 }
 OF_LENDER = [{"Type": "volume", "Name": "lent", "Driver": "local", "Destination": "/lent", "RW": True}]
@@ -79,6 +83,7 @@ def flaws(monkeypatch):
         f"{RUN} --mount type=tmpfs,dst=/data/db mongo",
         f"{RUN} -v /opt:/a:ro,z -v /b:ro --mount type=bind,src=/opt,dst=/c,readonly --volumes-from lender:ro app",
         f"{RUN} -v /var/cache/app:/a -v /var/log/app:/b -v logs:/var/log/app -v /tmp app",
+        f"{RUN} -v /var/log/app:/a:ro -v /opt/new:/var/log/app -v /tmp/a:/tmp/a -v /tmp/b -v /opt/socket:/tmp/s app",
         f"{RUN} -v /opt/socket:/a -v /sys/fs:/b -v /nas/films:/c -v /opt/app.conf:/app.conf app",
         f"{RUN} -v /opt/app.conf:/etc/app/app.yml -v /opt/app.conf:/app/configuration.yaml app",
         f"{RUN} -e NEO4J_AUTH=none -e SMTP_AUTH=login -e URL_AUTH=https://sso app --token-file /token --no-token serve",
@@ -111,6 +116,13 @@ async def test_a_sound_command_has_no_flaw(flaws, line):
         (f"{RUN} --mount type=bind,source=/opt,target=/a,ro=false app", "the folder /opt"),
         (f"{RUN} --mount dst=/a app", "the unnamed volume"),
         (f"{RUN} -v new:/a app", "the local volume new"),
+        (f"{RUN} -v new:/tmp/kraft-logs app", "the local volume new"),
+        (f"{RUN} -v /opt/files:/var/tmp/a app", "the folder /opt/files"),
+        (f"{RUN} -v /opt/new:/a app", "the folder /opt/new"),
+        (f"{RUN} -v /opt/new:/a:ro app", "this host lacks /opt/new"),
+        (f"{RUN} -v /opt/Caddyfile:/Caddyfile app", "this host lacks /opt/Caddyfile"),
+        (f"{RUN} -v /opt/new:/acme.json app", "replace that mount by `-v /srv/db/acme.json:/acme.json`"),
+        (f"{RUN} -v /opt/prometheus.yml:/etc/p.yml:ro app", "remove the empty folder"),
         (f"{RUN} -v astray:/a app", "the local volume astray"),
         (f"{RUN} -v disk:/a app", "the local volume disk"),
         (f"{RUN} --volumes-from lender app", "the local volume lent"),
@@ -158,6 +170,12 @@ async def test_a_password_is_refused_and_not_repeated(flaws, text):
 async def test_a_hook_may_make_podmans_volume_or_use_the_path_itself(flaws):
     assert await flaws("podman run -v db:/data app", hook="podman volume create --ignore --driver volstore db") == []
     assert await flaws("docker run app", hook="restore $VOLSTORE_PATH") == []
+    assert await flaws(f"{RUN} -v /opt/Caddyfile:/Caddyfile:ro app", hook="render > /opt/Caddyfile") == []
+
+
+async def test_a_projects_secret_is_a_bound_file(flaws):
+    config = {"services": {"db": DB | {"secrets": [{"source": "pw"}]}}, "secrets": {"pw": {"file": "/opt/new"}}}
+    assert "this host lacks /opt/new" in (await flaws("docker compose up", config))[0]
 
 
 async def test_only_a_missing_image_is_pulled_and_then_judged(flaws):
@@ -236,6 +254,15 @@ def test_links_are_followed_up_to_the_services_path_and_no_further(tmp_path, mon
     found = {name: gathering.host_path(name, [f"{tmp_path}/db"]) for name in ("./link/pg", "loop", "file", "socket")}
     assert found["./link/pg"].path == tmp_path / "db/pg"
     assert [each.sort for each in found.values()] == [Sort.FOLDER, Sort.FOLDER, Sort.FILE, Sort.SPECIAL]
+
+
+@pytest.mark.parametrize(
+    ("name", "sort"), [("gone/x", Sort.MISSING), ("a.conf", Sort.STAND_IN), ("conf.d", Sort.FOLDER)]
+)
+def test_a_missing_file_is_told_from_the_folder_that_docker_leaves_in_its_place(tmp_path, name, sort):
+    for folder in ("a.conf", "conf.d"):
+        (tmp_path / folder).mkdir()
+    assert gathering.host_path(f"{tmp_path}/{name}", []).sort is sort
 
 
 def test_nothing_is_looked_up_on_a_nas(tmp_path, monkeypatch):

@@ -318,3 +318,9 @@ def test_only_a_job_starts_on_an_unfinished_copy(host, tmp_path, is_service, sta
     (tmp_path / "db/.volstore-copy").mkdir(parents=True)
     host.start("mydb", {"IsService": is_service}, paths={"db": str(tmp_path / "db")})
     assert (host.starts, "hasn't finished copying" in host.agent.standing["Obstacle"]) == (starts, is_service)
+
+
+def test_a_host_that_lacks_a_bound_file_starts_nothing_and_says_so_between_turns(host):
+    host.start("docker run -v /srv/db:/data -v /nonexistent.conf:/app.conf:ro pg")
+    host.wait(2)
+    assert (host.starts, "its host lacks /nonexistent.conf" in host.agent.standing["Obstacle"]) == (0, True)

@@ -27,7 +27,8 @@ async def prepare(service: Service, engines: Engines, children: Children, direct
         return ""
     review = Review(service, engines.run)
     try:
-        layout = await review.read()
+        if obstacle := rules.obstacle_of(layout := await review.read()):
+            return obstacle
         seats = [(part, one, rules.seat_of(layout, one)) for part in layout.parts for one in part.mounts]
         binds = [
             (part, one, directories[seat[0]], seat[1]) for part, one, seat in seats if seat and seat[0] in directories
