@@ -12,8 +12,8 @@ from tests.real_hosts.services import hosts, service
 __all__ = ["hosts", "service"]
 
 PROGRAM = (
-    "mkdir -p /data/db /var/log; echo once > /data/settings; touch /data/uploads/picture; chown 70:70 /data/db;"
-    " exec 3>> /data/db/rows 4>> /var/log/app 5>> /data/app.pid 6< /data/settings; DATA=/data/uploads exec serve"
+    "mkdir -p /data/db /var/log; touch /etc/app.conf /data/uploads/picture /data/db/rows /var/log/app /data/app.pid;"
+    " chown 70:70 /data/db; DATA=/data/uploads exec serve"
 )
 
 
@@ -36,36 +36,56 @@ def test_the_install_fails_and_its_cure_saves_the_rows(hosts, service, form):
     (service.files / "uploads").mkdir()
     install = f"cd {service.directory}; volstore service install {service.name} {service.path} -- "
     failed = a.run(install + command(service, form))
-    assert (failed.returncode, "writes /data/db/rows in its own layer" in failed.stdout) == (1, True), failed.stdout
+    assert (failed.returncode, "/data/db/rows in its own layer" in failed.stdout) == (1, True), failed.stdout
     assert service.runs_on(a)
     service.install(command(service, form), on=[b])
     a.sh(f"{engine} exec db sh -c 'echo 500 >> /data/db/rows'")
     said = service.has("data-misplaced", "in its own layer")
     assert "/data/db/rows" in service.refusal(b)
 
-    cure, bind = re.search(r"run `(.*?)`\. Then bind (\S+:/data/db) on each host", said).groups()
-    a.sh(cure)
-    service.install(command(service, form, bind))
-    a.sh(f"volstore service stop --yes {service.name}; volstore service start {service.name}")
-    service.move(other := b if service.runs_on(a) else a)
-    assert other.sh(f"{engine} exec db sh -c 'cat /data/db/rows; stat -c %u /data/db' 2>/dev/null") == "500\n70\n"
+    bind, maintain = re.search(r"bind (\S+:/data/db) on each host. Then run `(.*?)`", said).groups()
+    assert maintain in service.refused(command(service, form, bind), "--yes")
+    a.sh(maintain)
+    service.install(command(service, form, bind), "--yes")
+    a.sh(f"volstore service start {service.name}")
+    service.move(b)
+    assert b.sh(f"{engine} exec db sh -c 'cat /data/db/rows; stat -c %u /data/db' 2>/dev/null") == "500\n70\n"
+    service.is_healthy()
+
+
+def test_a_layer_keeps_no_standby_from_taking_over_and_its_old_files_never_come_back(hosts, service):
+    a, b = hosts
+    service.compose(web={"image": "app:1", "container_name": "web", "volumes": [f"{service.path}:/data"]})
+    service.install("docker compose up")
+    a.sh("docker exec web sh -c 'echo 500 > /rows'")
+    service.has("data-misplaced", "/rows in its own layer")
+    assert (service.runs_on(a), len(service.starts())) == (True, 1)
+    a.sh(f"systemctl restart {service.unit}")
+    until(lambda: service.runs_on(b), "b takes over")
+    service.move(a)
+    assert a.sh("docker exec web sh -c 'ls /rows 2>/dev/null || true'") == ""
     service.is_healthy()
 
 
 @pytest.mark.nightly
-def test_a_database_that_is_made_later_is_named_and_keeps_no_standby_from_taking_over(hosts, service):
+def test_a_store_that_saves_only_when_it_stops_is_named_after_the_trial_move(hosts, service):
+    store = {"image": "tool", "container_name": "store", "volumes": [f"{service.path}:/data"]}
+    saving = "trap 'mkdir /db; echo 500 > /db/dump.rdb; exit' TERM; touch /data/x; while :; do sleep 0.1; done"
+    service.compose(store=store | {"command": ["sh", "-c", saving]})
+    service.install("docker compose up")
+    service.move(hosts[1])
+    service.has("data-stranded", "docker container store at /db on node a")
+    assert hosts[0].sh("docker cp store:/db/dump.rdb - | tar xO") == "500\n"
+
+
+def test_a_container_that_a_part_has_started_stops_a_move_until_the_owner_accepts_it(hosts, service):
     a, b = hosts
-    service.install(f"docker run --name db --network none -v {service.path}:/data app:1")
-    service.is_healthy()
-    a.sh("docker exec -d db sh -c 'exec sleep 600 > /rows'")
-    a.sh(
-        re.search("run `(.*?)`", service.has("data-misplaced", "writes /rows in"))[1].replace(
-            "docker kill", "docker unpause"
-        )
-    )
-    assert list(service.files.glob("saved-*/rows"))
-    a.sh(f"volstore service start {service.name}")
-    service.has("data-misplaced", "writes /rows in")
-    assert (service.runs_on(a), len(service.starts())) == (True, 1)
-    a.sh(f"systemctl stop {service.unit}")
-    until(lambda: service.runs_on(b), "b takes over")
+    service.compose(manager={"image": "app:1", "volumes": [f"{service.path}:/data"]})
+    service.install("docker compose up")
+    label = f"com.docker.compose.project={service.name}"
+    a.sh(f"docker run -d --name database --network none --label {label} -v {service.name}-rows:/data app:1")
+    service.has("data-misplaced", "the container database has the project's label")
+    assert "database" in service.refusal(b)
+    a.sh(f"volstore service accept {service.name}")
+    service.move(b)
+    assert a.sh("docker ps -q") == ""

@@ -147,16 +147,16 @@ def test_the_readmes_database_outlasts_moves_with_an_image_that_keeps_its_data_e
     assert a.sh(f"docker run --rm --network none -v {volume}:/old tool cat /old/18/docker/rows") == "500\n"
 
 
-def test_an_image_without_a_volume_is_caught_by_the_empty_volume_and_keeps_its_files(hosts, service):
+def test_an_image_without_a_volume_is_caught_by_its_layer_and_keeps_its_files(hosts, service):
     a, b = hosts
-    printed = service.install(f"docker run --name db --network none -v {service.path}:/date app:1")
-    assert "empty" in printed
-    service.has("volume-empty")
+    run = f"docker run --name db --network none -v {service.path}:/date app:1"
+    assert "/data/starts in its own layer" in service.refused(run)
+    service.install(run, on=[b])
     first = a.sh("docker exec db sh -c 'echo 500 > /data/rows'; docker ps -q").strip()
+    a.sh(f"volstore service accept {service.name}")
     service.move(b)
     service.move(a)
     assert a.sh(f"docker cp {first}:/data/rows - | tar xO") == "500\n"
-    a.sh(f"volstore service accept {service.name}")
     service.is_healthy()
 
 

@@ -31,7 +31,7 @@ def id_of(name):
 class ModelContainer:
     """Stands in for `Running`. A mount shows the volume db if its source ends with that name. Docker refuses the
     verbs in `refuses` for this container. `exit_codes` are those of its ends that Docker still has events of.
-    `layer` says for each file in its own layer whether that file is open for writing."""
+    `layer` has the files in its own layer."""
 
     def __init__(self, host, name, mounts, image="pg", policy="no", labels=None, grace=None, is_removed=False):
         self._host, self.name, self.mounts, self.image = host, name, mounts, image
@@ -40,7 +40,7 @@ class ModelContainer:
         self.is_frozen = self.is_unkillable = False
         self.restarts = self.stop_seconds = 0
         self.health, self.finished, self.exit_codes, self.refuses = "healthy", 0, [], set()
-        self.layer = {}
+        self.layer, self.members = set(), ((0, 1),)
         self.start()
 
     def start(self):
@@ -104,7 +104,7 @@ class ModelDocker:
     def __init__(self, host):
         self._host, self._containers = host, {}
         self.daemon, self.failing, self.hangs, self.images = (1, 1), set(), False, {"pg"}
-        self.declared = []
+        self.declared, self.diff_seconds = [], 0
         self.config, self.networks = {"name": "shop", "services": {"pg": {"image": "pg"}}}, set()
 
     def run(self, name, *mounts, **how):
@@ -138,9 +138,6 @@ class ModelDocker:
             for mount in container.of_volume
             if place.directory.endswith("/db")
         ]
-
-    def open_for_writing(self, container, is_exempt):
-        return {path for path, is_open in container.layer.items() if is_open and not is_exempt(path)}
 
     # The command line
 
@@ -183,6 +180,9 @@ class ModelDocker:
                 await self._stop(named, " ".join(["stop", *rest[: -len(named)]]), seconds)
             case ["update", policy, _]:
                 named[0].policy = policy.removeprefix("--restart=")
+            case ["diff", _]:
+                await asyncio.sleep(self.diff_seconds)
+                return "".join(f"A {file}\n" for each in named for file in each.layer)
             case ["rm", id]:
                 self._host.deeds.append(f"remove {self._containers.pop(id).name}")
             case ["rename", _, name]:

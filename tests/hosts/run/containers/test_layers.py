@@ -1,16 +1,13 @@
 """Data in a container's own layer is reported, and a job doesn't write beside its own image. See model.py."""
 
-import contextlib
 import os
-from types import SimpleNamespace
 
 import pytest
 
-from tests.hosts.run.model_docker import BY_NAME, BY_PATH
+from tests.hosts.run.model_docker import BY_NAME, BY_PATH, COMPOSE, OF_PROJECT
 from volstore.hosts.run.containers import clients
-from volstore.linux.engines import containers, layers
-from volstore.linux.engines.containers import Container, Running
-from volstore.linux.engines.layers import Layer
+from volstore.linux.engines import layers
+from volstore.linux.engines.compose import PROJECT_LABEL
 
 RUN = "docker run -v /srv/db:/data pg"
 
@@ -25,66 +22,110 @@ def finding(host):
     return found["Remarks"]["Finding"]
 
 
-def test_the_kernel_shows_the_files_that_are_open_for_writing_outside_the_mounts(tmp_path, monkeypatch):
-    mounts = [SimpleNamespace(point=point) for point in ("/", f"{tmp_path}/data", f"{tmp_path}/bound")]
-    monkeypatch.setattr(containers, "all_mounts", lambda _: mounts)
-    for folder in ("data", "logs"):
-        (tmp_path / folder).mkdir()
-    rows, logs = ("database", "rows.log", "logs/000003.log", "logs/app.db"), ("logs/gc.log", "supervisord.log")
-    with contextlib.ExitStack() as stack:
-        for name in (*rows, *logs, "read", "data/rows", "bound", "app.pid", "deleted"):
-            (tmp_path / name).touch()
-            stack.enter_context((tmp_path / name).open("r" if name == "read" else "a"))
-        (tmp_path / "deleted").unlink()
-        own = Running(Container("docker", "1"), ((0, os.getpid()),), None)
-        found = layers.open_for_writing(own, lambda path: not path.startswith(str(tmp_path)))
-    assert found == {f"{tmp_path}/{name}" for name in rows}
-
-
-def test_a_file_that_stays_open_counts_until_it_is_deleted_and_stops_nothing(host):
-    host.start(RUN)
-    own = host.docker.run("pg", BY_PATH)
-    own.layer = {"/etc/settings": True, "/var/log/pg": True}
-    host.wait(1.5)
-    own.layer["/etc/settings"] = False
-    host.wait(14)
-    assert (finding(host), inventory(host)["Remarks"]["IsSettled"]) == ("", True)
-    own.layer["/app/db/rows"] = True
-    host.wait(11)
-    assert finding(host) == "layer /app/db"
-    own.layer["/app/db/rows"] = False
-    host.wait(6)
-    assert (finding(host), own.lives, host.has_released) == ("layer /app/db", True, False)
-    del own.layer["/app/db/rows"]
-    host.wait(6)
-    assert finding(host) == ""
-
-
-@pytest.mark.parametrize(("accepted", "left"), [("layer /app", ""), ("layer /other", "layer /app")])
-def test_the_owner_may_accept_the_place(host, accepted, left):
-    host.start(RUN, {"Accepted": [accepted]})
-    host.docker.run("pg", BY_PATH).layer = {"/app/index": True}
-    host.wait(6)
-    assert finding(host) == left
+def test_only_files_outside_the_mounts_count_that_may_hold_data(tmp_path):
+    rows = "database", "rows.log", "logs/000003.log", "logs/app.db", "my file"
+    others = "logs/gc.log", "supervisord.log", "app.pid", "data/rows", "bound", "a/b.pyc", ".cache/x"
+    for name in (*rows, *others):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).touch()
+    (tmp_path / "empty").mkdir()
+    diff = "".join(f"A {path}\n" for path in tmp_path.rglob("*")) + f"C {tmp_path}\nC /etc\nC /etc/passwd\nD /bin/sh\n"
+    mounts, expected = [f"{tmp_path}/data", f"{tmp_path}/bound"], {f"{tmp_path}/{name}" for name in rows}
+    assert set(layers.files_in(diff, mounts, os.getpid())) == expected
+    assert set(layers.files_in(diff, mounts)) == expected | {f"{tmp_path}/empty"}
 
 
 @pytest.mark.parametrize(
-    ("files", "saved", "mend"),
+    ("files", "places"),
     [
-        ("/app/db/a /app/db/a-wal", "app/db &&", "bind /srv/db/saved-123456/app/db:/app/db on"),
-        ("/var/lib/pg/base/1 /var/lib/pg/wal/2 /opt/x/y", "opt/x var/lib/pg &&", ":/opt/x and /srv/db/saved-"),
-        ("/app/a /app/b/c", "app &&", ":/app on"),
-        ("/rows /rows-wal", "rows rows-wal &&", "use the copy in /srv/db/saved-123456"),
-        ("/my app/rows", "'my app' &&", ":/my app on"),
-        ("/app/x.db-wal", "app && cp -aT /srv/db/x.db /srv/db/saved-123456/app/x.db &&", ":/app on"),
+        ("/app/db/a /app/db/wal/b /app/c", "/app /app/db"),
+        ("/var/lib/pg/base/1 /var/lib/pg/wal/2 /var/lib/redis/dump", "/var/lib/pg /var/lib/redis"),
+        ("/rows /rows-wal", "/rows /rows-wal"),
     ],
 )
-def test_the_cure_copies_every_folder_with_data(files, saved, mend):
-    layer, bound = Layer(), {"Source": "/srv/db/x.db", "Destination": "/app/x.db"}
-    layer.files = set(files.replace(" /", "\n/").splitlines())
-    text = layer.advice(Container("docker", "123456789"), "db", [bound], "/srv/db", "maintain")
-    assert f"docker export db | tar --numeric-owner -xC /srv/db/saved-123456 {saved} docker kill db`" in text
-    assert mend in text
+def test_the_files_of_one_database_have_one_place(files, places):
+    assert layers.places_of(files.split()) == places.split()
+
+
+def test_a_written_file_counts_until_it_is_deleted_and_stops_nothing(host):
+    host.start(RUN)
+    own = host.docker.run("pg", BY_PATH)
+    own.layer = {"/etc/settings", "/var/log/pg", "/tmp/x", "/data/rows"}
+    host.wait(16)
+    assert (finding(host), inventory(host)["Remarks"]["IsSettled"]) == ("", True)
+    own.layer.add("/app/db/rows")
+    host.wait(4)
+    assert (finding(host), own.lives, host.has_released) == ("layer /app/db", True, False)
+    own.layer.remove("/app/db/rows")
+    host.wait(4)
+    assert finding(host) == ""
+
+
+@pytest.mark.parametrize(
+    ("accepted", "left"),
+    [
+        (["layer /app /my app/db"], "layer /app/db"),
+        (["layer /app/db", "layer /app /my app/db"], ""),
+        (["layer /other", "unnamed /app"], "layer /app /app/db /my app/db/wal"),
+    ],
+)
+def test_the_owner_may_accept_places(host, accepted, left):
+    host.start(RUN, {"Accepted": accepted})
+    host.docker.run("pg", BY_PATH).layer = {"/app/index", "/app/db/rows", "/my app/db/wal/1"}
+    host.wait(4)
+    assert finding(host) == left
+
+
+@pytest.mark.parametrize(("kind", "seconds"), [("revoked", 0.5), ("moved", 4)])
+def test_a_slow_look_delays_no_failover_and_a_move_only_briefly(host, kind, seconds):
+    host.start(RUN)
+    host.docker.run("pg", BY_PATH)
+    host.wait(4)
+    host.docker.diff_seconds = 100
+    host.wait(4)
+    host.agent.take(kind)
+    host.wait(seconds)
+    assert host.has_released
+
+
+def test_a_move_names_the_file_that_a_program_has_written_at_its_stop(host):
+    host.start(RUN)
+    own = host.docker.run("pg", BY_PATH)
+    host.wait(4)
+    own.layer = {"/cache/dump.rdb"}
+    host.agent.take()
+    host.wait(1)
+    assert host.turn_over("Inventory")[0]["Remarks"]["LiesIn"] == "docker container pg at /cache"
+
+
+@pytest.mark.parametrize(
+    ("labels", "source", "found", "ends"),
+    [
+        ({PROJECT_LABEL: "shop"}, "/var/lib/docker/volumes/x/_data", "layer /rows", True),
+        ({PROJECT_LABEL: "shop"}, "/run/docker.sock", "", True),
+        ({PROJECT_LABEL: "other"}, "/opt/rows", "", False),
+    ],
+)
+def test_a_container_that_a_part_has_started_is_named_for_its_data_and_ends_with_the_turn(
+    host, labels, source, found, ends
+):
+    host.start(COMPOSE)
+    host.docker.run("pg", BY_PATH, labels=OF_PROJECT)
+    started = host.docker.run("started", {"Source": source, "Destination": "/rows", "RW": True}, labels=labels)
+    host.wait(4)
+    assert finding(host) == found
+    host.signal()
+    host.wait(1)
+    assert started.lives is not ends
+
+
+@pytest.mark.parametrize(
+    ("told", "renews"),
+    [({"WasHere": False, "Images": {"pg": "1"}}, True), ({"Images": {"pg": "1"}}, False), ({"WasHere": False}, False)],
+)
+def test_a_project_gets_new_containers_only_if_another_host_has_served(host, told, renews):
+    host.start(COMPOSE, told)
+    assert ("--force-recreate" in host.command.words) is renews
 
 
 @pytest.mark.parametrize(

@@ -55,6 +55,14 @@ def time_option(words: Sequence[str]) -> list[str]:
     return [f"--timeout={seconds}" for seconds in re.findall(r" (?:-t|--timeout)[ =]?(\d+)", " ".join(words))]
 
 
+def with_new_containers(words: Sequence[str]) -> Sequence[str]:
+    """Return a command that replaces the project's containers, if it is Compose's `up`."""
+    if (command := parse(words)) is None or command.verb != "up":
+        return words
+    rest = (word for word in words[len(command.prefix) + 1 :] if word != "--no-recreate")
+    return [*command.prefix, "up", "--force-recreate", *rest]
+
+
 def is_at_work(name: str, directory: str, since: int) -> bool:
     """Return whether a Compose command is changing the project that has this name and directory. Only commands count
     that have begun after `since` (clock ticks since the boot), and that this process hasn't started."""

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from volstore.hosts.run.checks import patience
 from volstore.hosts.run.containers import clients, compose, images, placement, troubles
+from volstore.hosts.run.containers.elsewhere import SHORTEST_PAUSE, Elsewhere
 from volstore.hosts.run.containers.engines import ASK_SECONDS, Engines
 from volstore.hosts.run.containers.expectations import Expectations
 from volstore.hosts.run.containers.inspection import Facts
@@ -26,9 +27,7 @@ from volstore.hosts.run.service import News, Service
 from volstore.linux.engines import containers
 from volstore.linux.engines.compose import PROJECT_LABEL, Project
 from volstore.linux.engines.containers import DOCKER, Container
-from volstore.linux.engines.layers import Layer
 from volstore.linux.process.workload import ExitError
-from volstore.protocol.work import IN_LAYER, LONGEST_ITEM
 
 LOOK_SECONDS = 5.0
 _ROUNDS = 3
@@ -48,7 +47,6 @@ class _Record:
     """The container's entry in placement's `View.shown`, once the kernel has shown the container."""
     filled: set[str] = field(default_factory=set)
     """The names of its unnamed volumes that have files."""
-    layer: Layer = field(default_factory=Layer)
 
 
 class Survey:
@@ -73,6 +71,9 @@ class Survey:
         self._volumes = {directory: volume for volume, directory in directories.items()}
         self._find_named, self._changed = find_named, changed
         self._expectations = Expectations(service, news, members)
+        self.elsewhere = Elsewhere(service, news, engines, members, lambda: [record.facts for record in self._own])
+        self._late_at = math.inf
+        """Since when the containers have had the time to show where they keep their data."""
         self._clock = asyncio.get_running_loop().time
         self._began, self._began_at, self._first_tick = time.time(), self._clock(), ticks()
         self._lock = asyncio.Lock()
@@ -285,7 +286,7 @@ class Survey:
         self._troubled_at = min(self._troubled_at, now) if trouble else math.inf
         news.crashing = "" if is_changing and now - self._troubled_at < patience(self._service.health) else trouble
         self._tell_of_project()
-        self._tell_of_layers()
+        self.elsewhere.tell()
         if not is_changing:
             self._tell_of_data()
         news.wake()
@@ -308,19 +309,6 @@ class Survey:
             if found[0].container.engine == DOCKER and (file := Path(found[0].hostname_file)).match("containers/*/*"):
                 news.project = news.project._replace(records=str(file.parents[1]))
 
-    def _tell_of_layers(self) -> None:
-        """Name data in a container's own layer. That refuses a planned move, and never stops the service."""
-        news, own = self._news, self._own if self._news.is_service else []
-        maintain = self._service.command_for("maintain")
-        running, news.in_layer = {each.container: each for each in containers.every()} if own else {}, None
-        for each, layer in ((record.facts, record.layer) for record in own):
-            if each.container in running:
-                layer.look(running[each.container], self._clock(), placement.is_scratch)
-            finding = f"{IN_LAYER} {' '.join(layer.places())}"[:LONGEST_ITEM]
-            if layer.files and finding not in news.record.accepted:
-                text = layer.advice(each.container, each.name, each.mounts, next(iter(self._volumes)), maintain)
-                news.in_layer = placement.Verdict(text, would_delete=True, finding=finding)
-
     def _tell_of_data(self) -> None:
         """Judge where the data lies. A project's part still counts when its container is waiting or gone."""
         news, own, date = self._news, self._own, time.time()
@@ -334,7 +322,9 @@ class Survey:
         ages = [abs(date - max(self._began, each.facts.created)) for each in own if each.facts.is_alive]
         is_late = max(ages, default=0) >= placement.FILLING_SECONDS
         news.is_empty = news.is_service and not self._has_files and is_late
-        is_open = any(each.facts.status == "created" or each.layer.is_in_doubt for each in own)
+        self._late_at = min(self._late_at, self._clock()) if is_late else math.inf
+        is_open = any(each.facts.status == "created" for each in own)
+        is_open |= news.is_service and self.elsewhere.looked_at < self._late_at - 2 * SHORTEST_PAUSE
         news.is_settled = is_final and is_late and not is_open
 
     async def _tame_policies(self) -> None:

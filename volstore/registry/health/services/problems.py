@@ -79,7 +79,8 @@ DATA_STRANDED = declare(
     "data-stranded",
     PROBLEM,
     "A service's earlier container has left misplaced data on a host.",
-    "Prune no volumes there until you have saved what you need. The engine's command volume inspect shows the folder. "
+    "Prune nothing there, and don't move the service back, until you have saved what you need. The engine's command "
+    "volume inspect shows a volume's folder, and its command cp reads a container's files. "
     "Then run `volstore service accept {volume}`.",
 )
 CONTAINER_DISARMED = declare(
