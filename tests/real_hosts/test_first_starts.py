@@ -13,7 +13,7 @@ def test_an_image_with_a_user_gets_the_volumes_top_a_new_folder_and_a_new_file(h
     a = hosts[0]
     a.write("/root/user/etc/passwd", "root:x:0:0::/:/bin/sh\nlegit:x:7:7::/:/bin/sh\ngit:x:1000:1001::/:/bin/sh\n")
     a.sh("cp /root/bb.tar /root/user.tar; tar -C /root/user -rf /root/user.tar ./etc/passwd")
-    a.sh(f"{engine} import -c 'ENV PATH=/bin DATA=/data' -c 'USER git' /root/user.tar rootless")
+    a.sh(f"{engine} import -c 'ENV PATH=/bin' -c 'ENV DATA=/data' -c 'USER git' /root/user.tar rootless")
     binds = f"-v {service.path}:/top -v {service.path}/git/data:/data -v {service.path}/acme.json:/acme.json"
     assert "running:" in service.install(f"{engine} run --name db --network none {binds} rootless serve", on=[a])
     found = a.sh(f"cd {service.path}; stat -c '%u:%g %F' . git/data git/data/starts acme.json").splitlines()

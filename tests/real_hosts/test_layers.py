@@ -75,7 +75,7 @@ def test_a_store_that_saves_only_when_it_stops_is_named_after_the_trial_move(hos
     service.install("docker compose up")
     service.move(hosts[1])
     service.has("data-stranded", "docker container store at /db on node a")
-    assert hosts[0].sh("docker cp store:/db/dump.rdb - | tar xO") == "500\n"
+    assert hosts[0].sh("docker export store | tar xO db/dump.rdb") == "500\n"
 
 
 def test_a_container_that_a_part_has_started_stops_a_move_until_the_owner_accepts_it(hosts, service):

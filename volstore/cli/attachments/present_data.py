@@ -23,6 +23,7 @@ from volstore.hosts.layout.rules import Flaw, Layout
 from volstore.hosts.run.containers import images
 from volstore.hosts.run.containers.inspection import Facts, facts_in
 from volstore.hosts.run.containers.placement import is_scratch
+from volstore.hosts.run.containers.taken_name import START_LABEL
 from volstore.hosts.run.service import Service
 from volstore.linux.engines import layers
 from volstore.linux.engines.compose import PROJECT_LABEL, Project
@@ -48,6 +49,7 @@ class Application:
         self._noted: dict[str, dict[str, str]] = {}
         with contextlib.suppress(FileNotFoundError):
             self._noted = json.loads(self._note.read_bytes()) if is_new else {}
+        self._layers: dict[str, set[str]] = {}
         self._shown: dict[str, Any] = {}
         for id in self._ask("ps", "--all", "--quiet", "--no-trunc").split() if self._parts else ():
             try:
@@ -68,6 +70,8 @@ class Application:
         project, noted = Project(self._layout.project, (part.name,)), set(self._noted.get(part.name, {}).values())
         every = [each for each in self._every() if not each.is_one_off]
         named = [each for each in every if each.name == part.container_name or project.has(each.labels)]
+        if not (self._is_new or part.name or part.container_name):
+            return [each for each in every if START_LABEL in each.labels and each.writes_path(self._service.paths)][-1:]
         alike = (each for each in every if images.repository(each.image) == images.repository(part.image))
         return named or [each for each in alike if noted.intersection(self._data_of(each).values())]
 
@@ -100,18 +104,19 @@ class Application:
         return {str(mount.target): os.path.realpath(path) for mount, path in staying if os.path.isdir(path)}  # noqa: PTH112
 
     def _former(self, part: Part, *, has_stopped: bool = False) -> Former:
-        """Describe a part by its newest container, or else by the note."""
+        """Describe a part by its newest container, and by the note where no container has data on this host."""
+        noted = {PurePosixPath(at): path for at, path in self._noted.get(part.name, {}).items()}
         if not (found := [each for its_part, each in self.containers if its_part is part]):
-            return Former({PurePosixPath(at): path for at, path in self._noted.get(part.name, {}).items()})
+            return Former(noted)
         each, id = found[-1], found[-1].container.id
-        places, layer = self._places_of(each), list[str]()
-        needs_layer = any(
-            one.container for one in former.transfers_of(self._layout, part, Former(places, id, (), True))
-        )
-        if needs_layer or (self._is_new and not has_stopped):
+        places = {at: noted.get(at, path) if path == ON_VOLUME else path for at, path in self._places_of(each).items()}
+        possible = former.transfers_of(self._layout, part, Former(places, id, may_write=True))
+        layer = self._layers.setdefault(id, set())
+        if any(one.container for one in possible) or (self._is_new and not has_stopped):
             pid = 0 if has_stopped and not each.is_removed else self._shown[id]["State"].get("Pid", 0)
-            layer = layers.files_in(self._ask("diff", id), [one["Destination"] for one in each.mounts], pid)
-        return Former(places, id, layer, may_write=self._is_new and each.is_alive and not has_stopped)
+            mount_points = [one["Destination"] for one in each.mounts]
+            layer.update(layers.files_in(self._ask("diff", id), mount_points, pid, each.created))
+        return Former(places, id, sorted(layer), may_write=self._is_new and each.is_alive and not has_stopped)
 
     def note_places(self) -> None:
         """Note the places that the containers have, and those that the declarations still name."""
@@ -120,7 +125,7 @@ class Application:
             staying = (mount for mount in part.mounts if rules.would_stay(self._layout, mount))
             places = self._noted.get(part.name, {}) | {str(mount.target): self._path_of(mount) for mount in staying}
             for each in (each for its_part, each in self.containers if its_part is part):
-                places |= {str(at): path for at, path in self._places_of(each).items()}
+                places |= {str(at): path for at, path in self._places_of(each).items() if path != ON_VOLUME}
             noted[part.name] = {at: path for at, path in places.items() if os.path.exists(path)}  # noqa: PTH110
         if self._is_new and any(noted.values()):
             NOTES.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -164,20 +169,18 @@ class Application:
     def _unplaced(self) -> list[str]:
         """Return the folders and volumes with files that a project seems to have had until `docker compose down`."""
         layout, mounts = self._layout, [mount for part in self._parts for mount in part.mounts]
-        known = {part.name for part, _ in self.containers} | {name for name, some in self._noted.items() if some}
-        unknown = [mount for part in self._parts if part.name not in known for mount in part.mounts]
+        if not (self._is_new and layout.project):
+            return []
+        known = {part.name: set(self._former(part).places.values()) - {ON_VOLUME} for part in self._parts}
+        unknown = (mount for part in self._parts if not known[part.name] for mount in part.mounts)
         seats = list(filter(None, (rules.seat_of(layout, mount) for mount in unknown)))
-        if not (self._is_new and layout.project and seats):
+        if not seats:
             return []
         names = self._ask("volume", "ls", "--quiet", f"--filter=label={PROJECT_LABEL}={layout.project}").split()
         shown = json.loads(self._ask("volume", "inspect", "--", *names)) if names else []
         paths = [one["Mountpoint"] for one in shown if one["Driver"] == "local"]
         paths += [os.path.realpath(folder.name) for _, folder in seats if folder.name]
-        used = {
-            *map(self._path_of, mounts),
-            *(path for part in self._parts for path in self._former(part).places.values()),
-        }
-        return sorted(filter(has_files, set(paths) - used))
+        return sorted(filter(has_files, set(paths).difference(map(self._path_of, mounts), *known.values())))
 
     def bring(self, socket_path: Path, *, yes: bool, is_serving: bool) -> bool:
         """Copy the data to the volumes, and return whether there was any. `is_serving` says that the service runs on
@@ -272,7 +275,7 @@ class Application:
     def _copy(self, copy: Copy, transfers: Sequence[Transfer], occupied: Sequence[Transfer]) -> None:
         """A container whose stop would delete its data is paused instead, so its copy is as good as what a power cut
         leaves. A failure brings the containers back, unless --rm has removed them."""
-        running = list({each.name: each for _, each in self.containers if each.is_alive}.values())
+        running = [each for each in self._every() if each.is_alive and any(each == one for _, one in self.containers)]
         in_layer = {each.container for each in transfers}
         paused = [one for one in running if one.is_removed and (one.unnamed_volumes or one.container.id in in_layer)]
         try:
@@ -282,7 +285,7 @@ class Application:
                 copy.begin(transfers)
                 for each in reversed(running):  # A container may need those that were made before it.
                     verb, back = ("pause", "unpause") if each in paused else ("stop", "start")
-                    undoing.callback(self._try, back, each.container.id)
+                    undoing.callback(self._try, f"{each.name} doesn't run again", back, each.container.id)
                     self._ask(verb, each.container.id)
                 transfers = [each for each in self._transfers(has_stopped=True) if each not in occupied]
                 if any(map(copy.is_occupied, transfers)):
@@ -294,19 +297,19 @@ class Application:
                 f"Error: the data wasn't copied, so the service isn't installed: {error}. The originals are unchanged. "
                 "If the volume is too small, enlarge it with volstore volume expand. Then repeat this install"
             ) from None
-        for part, each in self.containers:  # At a boot, the engine would start such a container on the originals.
-            if each.policy == "always" and any(rules.seat_of(self._layout, mount) for mount in part.mounts):
-                self._try("update", "--restart=no", each.container.id)
+        for _, each in self.containers:
+            if each.policy == "always" and (self._data_of(each) or each.container.id in in_layer):
+                self._try(f"a boot may start {each.name} on the originals", "update", "--restart=no", each.container.id)
         copy.commit(transfers)
         for each in paused:
-            self._try("rm", "-f", each.container.id)
+            self._try(f"{each.name} is still paused", "rm", "-f", each.container.id)
         echo("The data is copied. Delete the originals once the service works")
 
-    def _try(self, *words: str) -> None:
+    def _try(self, otherwise: str, *words: str) -> None:
         try:
             self._ask(*words)
         except OSError as error:
-            complain(f"Warning: {error}")
+            complain(f"Warning: {otherwise}, because {error}")
 
 
 def _is_data(transfer: Transfer) -> bool:

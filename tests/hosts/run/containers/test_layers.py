@@ -33,6 +33,9 @@ def test_only_files_outside_the_mounts_count_that_may_hold_data(tmp_path):
     mounts, expected = [f"{tmp_path}/data", f"{tmp_path}/bound"], {f"{tmp_path}/{name}" for name in rows}
     assert set(layers.files_in(diff, mounts, os.getpid())) == expected
     assert set(layers.files_in(diff, mounts)) == expected | {f"{tmp_path}/empty"}
+    os.utime(tmp_path / "database", (5, 5))
+    for kind, created, number in (("A", 9, 1), ("C", 9, 0), ("C", 4, 1)):
+        assert len(layers.files_in(f"{kind} {tmp_path}/database", [], os.getpid(), created)) == number
 
 
 @pytest.mark.parametrize(

@@ -152,5 +152,6 @@ class Elsewhere:
 
 
 def _data_in(diff: str, each: Facts, pid: int) -> list[str]:
-    files = layers.files_in(diff, [mount["Destination"] for mount in each.mounts], pid)
+    """Return the files with data in a container's layer. `pid` is one of its processes, or 0 if it has stopped."""
+    files = layers.files_in(diff, [mount["Destination"] for mount in each.mounts], pid, each.created)
     return [file for file in files if not placement.is_scratch(file)]
