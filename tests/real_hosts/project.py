@@ -79,8 +79,8 @@ def _override(host):
     mounts = ["/usr:/usr:ro", "/usr/lib:/lib:ro", "/etc/passwd:/etc/passwd:ro", "/etc/group:/etc/group:ro"]
     mounts += ["/etc/app:/etc/app:ro", *(["/usr/lib64:/lib64:ro"] if (host.lab.root / "usr/lib64").exists() else [])]
     common = {"volumes": mounts, "environment": {"HOST": host.name, "PATH": "/usr/bin:/bin"}}
-    web = {**common, "command": ["sh", "/etc/app/web.sh"]}
-    database = {**common, "command": ["sh", "-e", "/etc/app/db.sh"], "stop_signal": "SIGINT"}
+    web = {**common, "hostname": "web", "command": ["sh", "/etc/app/web.sh"]}
+    database = {**common, "hostname": "db", "command": ["sh", "-e", "/etc/app/db.sh"], "stop_signal": "SIGINT"}
     return json.dumps({"services": {"web": web, "db": database}})
 
 

@@ -26,7 +26,7 @@ def test_podman_starts_again_although_it_calls_the_killed_container_running(host
 @pytest.mark.nightly
 def test_a_container_of_podman_that_has_restarted_at_once_is_kept_after_a_power_cut(hosts, service):
     a, _ = hosts
-    program = "sh -c '[ -e /once ] || { touch /once; [ -e /data/starts ] || exit 1; }; exec serve'"
+    program = "sh -c '[ -e /tmp/once ] || { touch /tmp/once; [ -e /data/starts ] || exit 1; }; exec serve'"
     service.install(f"{podman_run(a, service, '-d --restart on-failure')} {program}", on=[a])
     until(lambda: service.starts() and service.runs_on(a), "the container has restarted")
     first = a.sh("podman exec db sh -c 'echo 500 > /rows' 2>/dev/null; podman ps -q").strip()

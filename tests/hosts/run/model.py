@@ -367,7 +367,7 @@ class ModelHost:
         patch(cgroups, own_cgroup=self._own_cgroup, kill=self.kill_cgroup, is_populated=self._members)
         patch(cgroups, vacated=contextlib.nullcontext, make_cgroup=lambda *_: None, remove_cgroup=lambda _: None)
         patch(containers, every=docker.every, mounts_of=docker.mounts_of)
-        patch(layers, _is_written=lambda *_: True)
+        patch(layers, _is_written=lambda *_: True, _mount_points_of=lambda pid: [])
         patch(containers, docker_daemon=lambda: docker.daemon)
         patch(compose, running=docker.running)
         patch(control_socket, ask_async=self.agent.ask)

@@ -22,7 +22,8 @@ def finding(host):
     return found["Remarks"]["Finding"]
 
 
-def test_only_files_outside_the_mounts_count_that_may_hold_data(tmp_path):
+def test_only_files_outside_the_mounts_count_that_may_hold_data(tmp_path, monkeypatch):
+    monkeypatch.setattr(layers, "_mount_points_of", lambda pid: [f"{tmp_path}/bound"])
     rows = "database", "rows.log", "logs/000003.log", "logs/app.db", "my file"
     others = "logs/gc.log", "supervisord.log", "app.pid", "data/rows", "bound", "a/b.pyc", ".cache/x"
     for name in (*rows, *others):
@@ -30,7 +31,7 @@ def test_only_files_outside_the_mounts_count_that_may_hold_data(tmp_path):
         (tmp_path / name).touch()
     (tmp_path / "empty").mkdir()
     diff = "".join(f"A {path}\n" for path in tmp_path.rglob("*")) + f"C {tmp_path}\nC /etc\nC /etc/passwd\nD /bin/sh\n"
-    mounts, expected = [f"{tmp_path}/data", f"{tmp_path}/bound"], {f"{tmp_path}/{name}" for name in rows}
+    mounts, expected = [f"{tmp_path}/data"], {f"{tmp_path}/{name}" for name in rows}
     assert set(layers.files_in(diff, mounts, os.getpid())) == expected
     assert set(layers.files_in(diff, mounts)) == expected | {f"{tmp_path}/empty"}
     os.utime(tmp_path / "database", (5, 5))
