@@ -185,4 +185,5 @@ async def test_a_run_is_told_what_the_servers_know_under_the_names_that_the_last
         "Declared": ("command", ""),
         "Accepted": ("empty",),
         "State": "maintenance",
+        "WasHere": False,
     }
