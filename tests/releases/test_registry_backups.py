@@ -114,13 +114,15 @@ def test_a_recovered_copy_saves_nothing_until_it_is_resumed_and_takes_its_own_ba
     shutil.copytree(tmp_path / "real", folder)
     trees.volstore(trees.HERE, folder, "operator", "recover", "--yes", "data")
     with registry(folder, "--backup-to", tmp_path, token=real.token) as copy:
-        copy.wait_for_problem("run volstore operator resume")
+        copy.wait_for_problem("run volstore operator failover resume --after-restore")
         assert copy.restore("--yes", backup)[0] == 0
         assert copy.ask("GET", f"/v1/acl/token/{revoked['AccessorID']}")[0] == 404
-        copy.wait_for_problem("run volstore operator resume")
+        copy.wait_for_problem("run volstore operator failover resume --after-restore")
         assert (place.kept(), copy.health()["Nodes"][0]["Node"]["schedule"]["last"]) == ([], None)
-        assert copy.run("operator", "resume")[0] == 1  # The copy may lack claims, so the command asks.
-        assert copy.run("operator", "resume", "--yes")[0] == 0
+        assert (
+            copy.run("operator", "failover", "resume", "--after-restore")[0] == 1
+        )  # The copy may lack claims, so the command asks.
+        assert copy.run("operator", "failover", "resume", "--after-restore", "--yes")[0] == 0
         copy.server.wait_until(place.kept)
         assert not any("resume" in text for text in copy.health()["Problems"])
 
