@@ -169,5 +169,7 @@ def test_a_folder_that_is_named_after_the_containers_random_host_name_is_found_a
     name = a.sh("docker run -d --name db --network none -v /data broker")[:12]
     run = f"docker run --name db --network none -v {service.path}:/data"
     assert f"`--hostname {name}`" in service.refused(f"{run} broker", "--yes")
-    service.install(f"{run} --hostname {name} broker", "--yes")
+    typed = f"volstore service install {service.name} {service.path} -- {run} --hostname {name} broker"
+    assert "Nothing was changed" in service.type(a, f"echo n | script -qc '{typed}' /dev/null")
+    service.type(a, f"echo y | script -qec '{typed}' /dev/null")
     assert len(service.starts(name)) == 2
