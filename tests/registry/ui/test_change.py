@@ -6,6 +6,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.registry.ui.helpers import fits_everybody, press
+from tests.registry.ui.outages import sign_in
 from tests.registry.ui.secured import PHONE, WRITER, page, profile, registry
 
 __all__ = ["page", "profile", "registry"]
@@ -114,3 +115,43 @@ def test_a_file_goes_to_the_chosen_namespace_which_begins_as_one_that_the_token_
     press(page, "Register now")
     expect(page.locator("tbody")).to_contain_text("f2")
     assert [row["ID"] for row in registry.client.get("/v1/volumes", type="csi", namespace="prod")] == ["f1", "f2"]
+
+
+def test_a_dialog_with_typed_text_outlasts_back_and_a_reload_warns(page, registry):
+    registry.register("asked")
+    registry.deregister("asked")
+    registry.open(page, "#/volumes")
+    page.goto("#/bin?search=asked")
+    press(page, "Restore")
+    fill(page, Volume_ID="answered")
+    page.go_back()
+    expect(page.locator("h1")).to_have_text("Volumes")
+    with page.expect_event("dialog") as warning:
+        page.evaluate("setTimeout(() => location.reload())")
+    warning.value.dismiss()
+    press(page.get_by_role("dialog"), "Restore")
+    expect(page.get_by_role("heading", level=1)).to_have_text("answered")
+
+
+def test_a_form_outlasts_its_session_for_its_owner_alone_and_a_sign_out_asks(page, registry):
+    rules = 'namespace "default" { policy = "write" }\nplugin { policy = "read" }'
+
+    def ends(secret):
+        with registry.site.client(secret=secret) as client:
+            accessor = client.get("/v1/acl/token/self")["AccessorID"]
+        registry.client.request("DELETE", f"/v1/acl/token/{accessor}", {})
+        expect(page.get_by_role("heading", level=1)).to_have_text("Sign in")
+
+    registry.open(page, "#/register", ann := registry.token_for("ann", rules))
+    fill(page, Secrets="password=abc")
+    ends(ann)
+    expect(page.get_by_role("main")).to_contain_text("comes back after a sign-in as “ann”")
+    sign_in(page, bob := registry.token_for("bob", rules))
+    expect(page.get_by_label("Secrets", exact=True)).to_have_value("")
+    ends(bob)
+    sign_in(page, registry.token_for("ann", rules))
+    expect(page.get_by_label("Secrets", exact=True)).to_have_value("password=abc")
+    press(page, "Sign out")
+    with page.expect_event("load"):
+        press(page, "Discard it and sign out")
+    expect(page.get_by_role("heading", level=1)).to_have_text("Sign in")

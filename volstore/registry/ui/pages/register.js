@@ -4,13 +4,14 @@
  */
 
 import { to, volumeAddress } from '../address.js'
-import { ask, attempt, get, segment, session } from '../api.js'
+import { ask, attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { action } from '../parts/action.js'
 import { brokenPart, head, withCode } from '../parts/pieces.js'
 import { inWords } from '../parts/refusals.js'
-import { signInFirst } from '../parts/session.js'
+import { access, signInFirst } from '../parts/session.js'
+import { forms } from '../parts/unsent.js'
 import { lifecycleDenial, usualNamespace } from '../rights.js'
 import { draw as redraw, show } from '../showing.js'
 import { counted } from '../words.js'
@@ -33,9 +34,9 @@ import { modeChoices } from './mode_choices.js'
 /** @typedef {import('./draft.js').Volume} Volume */
 /** @template T @typedef {{value?: T, error?: Error}} Part */
 /**
- * @typedef {{of: string, draft: Draft, tried: boolean, source: string, parsed: string, problem: string,
- *   warnings: string[], many: Volume[]}} Form
- *   `of`: the session and the volume that it belongs to. `source`: the file's text. `problem` and `warnings` are the
+ * @typedef {{of: string, owner: string, isUnsent: () => boolean, draft: Draft, tried: boolean, source: string,
+ *   parsed: string, problem: string, warnings: string[], many: Volume[]}} Form
+ *   `of`: its key in `forms`. `source`: the file's text. `problem` and `warnings` are the
  *   server's words about the text `parsed`, and `many` are its volumes if it has several.
  * @typedef {{form: Form, plugins: Part<PluginItem[]>, namespaces: Part<{Name: string}[]>, denied: string, isMadeHere: boolean,
  *   taken: (Volume | undefined)[], shared: import('./draft_actions.js').DiskWarning[]}} Data
@@ -47,17 +48,31 @@ export const register = { title: 'Register a volume', load, draw }
 /** @type {import('../showing.js').Page} */
 export const change = { title: ({ path }) => `Change ${path[2]}`, load, draw }
 
-/** The forms that have been begun, by session and volume. They outlast a visit to another page. @type {Map<string, Form>} */
-const forms = new Map()
+/** @this {Form} */
+function isUnsent() {
+  return this.source !== '' || this.draft.dropsSecrets || this.draft.edited().some((name) => name !== 'Namespace')
+}
 
-/** @param {Form} form */
-const isUnsent = ({ of, draft, source }) =>
-  of.startsWith(`${session()}/`) &&
-  (source !== '' || draft.dropsSecrets || draft.edited().some((name) => name !== 'Namespace'))
-
-// Without edits, a form begins with the volume as it is now, not as it was at the last visit.
-addEventListener('hashchange', () => forms.forEach((form, of) => isUnsent(form) || forms.delete(of)))
-addEventListener('beforeunload', (event) => [...forms.values()].some(isUnsent) && event.preventDefault())
+/**
+ * The user's form for a volume, or for a new volume. A form that was begun before the sign-in becomes the user's.
+ * @param {string | undefined} namespace @param {string | undefined} id @param {string | undefined} wanted The namespace of a new volume.
+ * @param {AbortSignal} signal
+ */
+async function formFor(namespace, id, wanted, signal) {
+  const owner = access.name
+  const [of, visitors] = [owner, ''].map((name) => JSON.stringify([name, namespace, id]))
+  const own = forms.get(of) ?? (forms.get(visitors)?.isUnsent() && forms.get(visitors))
+  let form = /** @type {Form | undefined} */ (own)
+  if (form) forms.delete(form.of)
+  else {
+    const draft = new Draft(id ? await read({ Namespace: namespace, ID: id }, signal) : undefined)
+    if (!id) draft.type('Namespace', await usualNamespace(wanted))
+    signal.throwIfAborted()
+    form = { of, owner, isUnsent, draft, tried: false, source: '', parsed: '', problem: '', warnings: [], many: [] }
+  }
+  forms.set(of, Object.assign(form, { of, owner }))
+  return form
+}
 
 /** The volumes that the form would send. Those that name no namespace get the chosen one. @param {Form} form */
 const volumesOf = ({ many, draft }) =>
@@ -69,15 +84,7 @@ const volumesOf = ({ many, draft }) =>
 
 /** @param {Address} at @param {AbortSignal} signal @returns {Promise<Data>} */
 async function load({ path: [, namespace, id], query }, signal) {
-  const of = [session(), namespace, id].join('/')
-  let form = forms.get(of)
-  if (!form) {
-    const draft = new Draft(id ? await read({ Namespace: namespace, ID: id }, signal) : undefined)
-    if (!id) draft.type('Namespace', await usualNamespace(query.namespace))
-    signal.throwIfAborted()
-    form = { of, draft, tried: false, source: '', parsed: '', problem: '', warnings: [], many: [] }
-    forms.set(of, form)
-  }
+  const form = await formFor(namespace, id, query.namespace, signal)
   const fresh = id ? [] : volumesOf(form)
   const [plugins, namespaces, denials, taken, shared, disk] = await Promise.all([
     attempt(get('plugins', { type: 'csi' }, signal)),
@@ -131,7 +138,7 @@ function draw(data, { path: [, namespace = '', id] }) {
         h(
           'div',
           { class: 'buttons' },
-          isUnsent(form) && action('Discard', '', discard),
+          form.isUnsent() && action('Discard', '', discard),
           action(
             id ? 'Change it' : count ? `Register ${count}` : 'Register',
             obstacle(data),

@@ -23,6 +23,7 @@ import { visible } from '../words.js'
 import { OWN, writeIf } from './conditions.js'
 import { withCode } from './pieces.js'
 import { inWords, isOutdated } from './refusals.js'
+import { hasUnsentDialog } from './unsent.js'
 
 /** Milliseconds between two requests for the state of a running operation. */
 export const POLL_INTERVAL = 1000
@@ -98,7 +99,7 @@ export function confirm(question) {
   const problem = h('div', { role: 'alert', tabindex: '-1' })
   const form = h(
     'form',
-    { onsubmit: submit, oninput: () => (button.disabled = !ready()) },
+    { onsubmit: submit, oninput: edit },
     h('h2', {}, title),
     consequence.map((text) => (text instanceof HTMLUListElement ? text : text && h('p', {}, text))),
     fields.map(field),
@@ -130,6 +131,13 @@ export function confirm(question) {
   button.disabled = !ready()
   const close = modal(form)
   form.closest('dialog')?.addEventListener('cancel', leave)
+
+  function edit() {
+    button.disabled = !ready()
+    const given = new FormData(/** @type {HTMLFormElement} */ (form))
+    const isEdited = fields.some(({ name, value = '', choices }) => !choices && given.get(name) !== value)
+    form.toggleAttribute('data-unsent', isEdited)
+  }
 
   /**
    * Cancel stops the attempt. But nobody can call back a write that has reached a server, so the dialog stays to say so.
@@ -262,9 +270,9 @@ export function modal(...content) {
     title.id = `dialog-title-${(opened += 1)}`
     dialog.setAttribute('aria-labelledby', title.id)
   }
-  // A dialog belongs to the page that opened it, so Back closes it.
+  // A dialog belongs to the page that opened it, so Back closes it, unless that would lose typed text.
   const address = location.hash
-  const leave = () => location.hash !== address && dialog.close()
+  const leave = () => location.hash !== address && !hasUnsentDialog(dialog) && dialog.close()
   addEventListener('hashchange', leave)
   dialog.onclose = () => {
     removeEventListener('hashchange', leave)

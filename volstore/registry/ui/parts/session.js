@@ -16,7 +16,10 @@ import {
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { draw, show } from '../showing.js'
+import { confirm } from './action.js'
+import { OWN } from './conditions.js'
 import { cameBack, chooseSigner, exchangeSigned, isSigned, learnMethods, providers } from './login.js'
+import { forms, unsentForms } from './unsent.js'
 
 /** A notice that is stored for the page after a reload. */
 const NOTICE = 'volstore-notice'
@@ -196,15 +199,27 @@ export function account() {
     h('span', {}, access.name || 'Checking your token…'),
     h(
       'button',
-      { class: 'quiet', type: 'button', 'aria-label': 'Sign out', title: 'Sign out', onclick: leave },
+      { class: 'quiet', type: 'button', 'aria-label': 'Sign out', title: 'Sign out', onclick: askToLeave },
       icon('out'),
     ),
   )
 }
 
+function askToLeave() {
+  if (!unsentForms().length) return leave()
+  confirm({
+    title: 'Sign out?',
+    consequence: ['You have filled in a form, and haven’t sent it. What you have typed there is lost.'],
+    does: 'Discard it and sign out',
+    about: OWN,
+    act: async () => void leave(),
+  })
+}
+
 /** Sign out. A reload then clears the memory, unless it would end in the browser's error page. */
 async function leave() {
   access.busy = 'Signing out…'
+  forms.clear()
   announceSignOut()
   const made = signOut('')
   access.notice = made ? '' : STAYS_VALID
@@ -234,7 +249,15 @@ const NOT_ENDED =
 export const notice = () => [
   !access.busy && ending().length > 0 && banner('ending', NOT_ENDED),
   access.notice && banner('notice', access.notice, forget()),
+  waitingForms(),
 ]
+
+/** A form is shown only to a token with its owner's name. */
+function waitingForms() {
+  const form = unsentForms().find(({ owner }) => owner && owner !== access.name)
+  const text = `A form that wasn’t sent waits in this tab, and comes back after a sign-in as “${form?.owner}”.`
+  return form && banner('unsent', `${text} If the tab is reloaded or goes to another site, the form is lost.`)
+}
 
 /** @param {string} key @param {string} text @param {import('../dom.js').Child} [button] */
 const banner = (key, text, button) =>
