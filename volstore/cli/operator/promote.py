@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from volstore.cli.operator.cluster_status import is_alone
 from volstore.client import HttpError, SyncClient, Unreachable
 from volstore.client.connection import servers_of, to_member
 from volstore.common.quorum import may_fail
@@ -114,6 +115,7 @@ def _take_over(here: SyncClient, plan: dict[str, Any], *, override: bool, yes: b
         when = f"{datetime.fromtimestamp(last // 10**9):%Y-%m-%d %H:%M:%S}, {ago(last, time.time())}"
         echo(f"The last change that this server has is from {when}. Later writes may be lost.")
     echo(_LIMIT)
+    resume = "resume" if is_alone(here) else "failover resume --after-restore"
     confirm("Take over?", yes=yes)
     latest = to_member(here.connection, servers_of(here.connection)[0], plan["Voters"][0]["HTTPAddress"])
     body = {"ClusterID": plan["ClusterID"], "Overrides": other["cluster_id"] if other else "", "Voters": voters}
@@ -122,5 +124,5 @@ def _take_over(here: SyncClient, plan: dict[str, Any], *, override: bool, yes: b
     echo(f"\n{_names(voters)} {'are' if voters[1:] else 'is'} the cluster now.")
     echo(
         "Schedulers and programs get no new claims yet, because the last claims may be lost. `volstore status` names "
-        "the further steps, of which the last is `volstore operator failover resume --after-restore`."
+        f"the further steps, of which the last is `volstore operator {resume}`."
     )
