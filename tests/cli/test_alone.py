@@ -9,6 +9,7 @@ from tests.process.sites import three_servers
 from tests.registry.http.cluster_admin import OneNode
 from tests.registry.http.conftest import SETTINGS, quiet_log, serve
 from volstore.cli.volumes import kept, overview
+from volstore.client import Connection, SyncClient
 from volstore.registry.api.operator.endpoints import operator_routes
 
 __all__ = ["quiet_log"]
@@ -67,6 +68,36 @@ async def test_the_bin_is_one_list_and_its_advice_empties_it(api, cli):
     assert (await api.get("/v1/volumes/kept"))[2] == []
 
 
+async def test_forgetting_all_spares_the_disks_that_a_plugin_can_delete(api, cli):
+    await api.report_node()
+    await api.register("mounted")
+    for id in ("a", "mounted"):
+        await cli("volume", "deregister", id)
+    for code in (0, 1):
+        forgot = await cli("volume", "bin", "forget", "--all", "--yes")
+        assert (forgot.code, "can delete their disks: mounted" in forgot.stderr) == (code, True)
+        assert [row["ID"] for row in (await api.get("/v1/volumes/kept"))[2]] == ["mounted"]
+
+
+async def test_forgetting_all_spares_a_volume_that_has_come_to_the_bin_again(api, cli, monkeypatch):
+    def meanwhile(question, yes):
+        with SyncClient(Connection(api.url)) as client:
+            client.put("/v1/volume/csi/a/restore", None)
+            client.request("DELETE", "/v1/volume/csi/a", {})
+
+    for id in "ab":
+        await cli("volume", "deregister", id)
+    monkeypatch.setattr(kept, "confirm", meanwhile)
+    forgot = await cli("volume", "bin", "forget", "--all")
+    assert (forgot.code, "has left the bin since it was listed" in forgot.stderr) == (1, True)
+    assert [row["ID"] for row in (await api.get("/v1/volumes/kept"))[2]] == ["a"]
+
+
+async def test_health_in_a_pipe_leads_to_no_backups_of_volumes(api, cli, monkeypatch):
+    monkeypatch.setattr(overview, "on_terminal", lambda: False)
+    assert "Backup of        = the registry\n" in (await cli("operator", "health")).stdout
+
+
 @pytest.mark.parametrize("words", ["backup create a", "snapshot create a monday", "expand a --size 5GiB", "delete a"])
 async def test_a_refusal_says_that_disks_are_out_of_reach(api, cli, words):
     refused = await cli("volume", *words.split())
@@ -82,10 +113,11 @@ def test_the_cures_after_a_lost_majority_speak_of_servers(monkeypatch):
         client.put("/v1/volumes", {"Volumes": [{"ID": "a", **VOLUME}]})
         for name in ("s2", "s3"):
             site.kill(name)
-        site.done("operator", "promote", "--yes")
+        promoted = site.done("operator", "promote", "--yes")
+        assert "`volstore operator resume`" in promoted
         status = site.done("status")
         refusal = site.run("volume", "claim", "a", "--holder", "importer")[1]
-        assert OF_HOSTS.findall(status + refusal) == [], status
+        assert OF_HOSTS.findall(promoted + status + refusal) == [], status
         assert "volstore operator resume" in refusal
         for cure in dict.fromkeys(re.findall(r"`volstore (server remove [^`]+)`", status)):
             site.done(*shlex.split(cure))

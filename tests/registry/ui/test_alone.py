@@ -56,6 +56,19 @@ def test_the_bin_has_the_newest_first_finds_names_and_labels_and_can_be_emptied(
     expect(page.get_by_role("main")).to_be_focused()
 
 
+def test_forget_spares_a_volume_that_has_come_to_the_bin_again(page, registry):
+    registry.register("again")
+    registry.deregister("again")
+    registry.open(page, "#/bin?search=again")
+    press(page, "Forget")
+    registry.register("again", Secrets={"password": "new"})
+    registry.deregister("again")
+    submit(page, {"Type again": "again"})
+    expect(page.get_by_role("dialog")).to_contain_text("Volume again was not forgotten")
+    registry.site.done("volume", "restore", "again")
+    assert registry.secrets("again") == {"password": "new"}
+
+
 def test_a_restore_is_resumed_without_a_word_of_failover(page, registry):
     file = registry.site.folder / "saved.snap"
     registry.site.done("operator", "backup", "save", file)

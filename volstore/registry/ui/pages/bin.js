@@ -73,6 +73,14 @@ const destroy = (row) =>
       send(write, row, row.InBin ? 'bin' : 'kept', 'DELETE', { despite_snapshots: despite, detach: true }),
   })
 
+/** The volume may have been restored, given other secrets and deregistered again while the dialog was open. @param {Row} row */
+async function checkUnchanged(row) {
+  /** @type {Row[]} */
+  const rows = await get('volumes/kept', { namespace: row.Namespace, volume_id: row.ID })
+  if (!rows.some((now) => now.CreateIndex === row.CreateIndex && keyOf(now) === keyOf(row)))
+    throw new Error(`Volume ${row.ID} was not forgotten, because it has left the bin since you saw it. Look again.`)
+}
+
 /** Drop entries whose disks no plugin can delete. @param {Row[]} rows */
 function forget(rows) {
   const [which, left] = [rows[1] ? counted(rows.length, 'volume') : rows[0].ID, new Set(rows)]
@@ -94,6 +102,7 @@ function forget(rows) {
     about: OWN,
     act: async (_, write) => {
       for (const row of left) {
+        await checkUnchanged(row)
         await send(write, row, 'forget', 'PUT', {})
         left.delete(row)
       }
