@@ -155,3 +155,51 @@ def test_a_form_outlasts_its_session_for_its_owner_alone_and_a_sign_out_asks(pag
     with page.expect_event("load"):
         press(page, "Discard it and sign out")
     expect(page.get_by_role("heading", level=1)).to_have_text("Sign in")
+
+
+def test_the_requested_sizes_change_one_at_a_time(page, registry):
+    registry.register("sized", RequestedCapacityMin=10**9 + 1, RequestedCapacityMax=10**11 + 1, Capacity=10**10)
+    registry.open(page, "#/register/default/sized")
+    fill(page, Least_size="", Largest_size="")
+    expect(page.locator("#RequestedCapacityMax-said")).to_contain_text("not emptied")
+    press(page, "Discard")
+    expect(page.get_by_label("Largest size")).to_have_value("93.1 GiB")
+    fill(page, Largest_size="2GB")
+    press(page, "Change it")
+    press(page, "Change now")
+    expect(page.locator("#RequestedCapacityMax-said")).to_contain_text("less than or equal to current")
+    fill(page, Largest_size="1TiB")
+    change(page, "sized")
+    press(page, "Change")
+    assert registry.read("sized")["RequestedCapacityMin"] == 10**9 + 1
+    fill(page, Least_size="20GiB")
+    press(page, "Change it")
+    expect(page.get_by_role("dialog")).to_contain_text("can never shrink again")
+    press(page, "Change now")
+    expect(page.get_by_role("dialog")).to_contain_text("hasn't been expanded")
+    after = registry.read("sized")
+    assert (after["RequestedCapacityMin"], after["RequestedCapacityMax"]) == (20 << 30, 1 << 40)
+
+
+def test_topologies_change_where_the_api_takes_them_and_are_never_ignored_in_silence(page, registry):
+    registry.register("fixed", Topologies=[{"Segments": {"zone": "a"}}])
+    registry.register("placed", Topologies=[{"zone": "a", "rack": "1"}], RequestedCapabilities=None, **WRITER)
+    registry.open(page, "#/register/default/fixed")
+    expect(page.get_by_label("Labels")).to_be_visible()
+    expect(page.get_by_label("Topologies")).to_have_count(0)
+    page.goto("#/register/default/placed")
+    expect(page.get_by_label("Topologies")).to_have_value("rack=1, zone=a")
+    fill(page, Topologies="zone = b, rack=2\nzone=c")
+    change(page, "placed")
+    assert registry.read("placed")["Topologies"] == [{"zone": "b", "rack": "2"}, {"zone": "c"}]
+    press(page, "Change")
+    fill(page, Topologies="")
+    change(page, "placed")
+    assert registry.read("placed")["Topologies"] == []
+    press(page, "Change")
+    fill(page, Topologies="zone=d")
+    registry.claim("placed", "importer")
+    press(page, "Change it")
+    press(page, "Change now")
+    expect(page.locator("#Topologies-said")).to_contain_text("hasn’t taken these topologies")
+    expect(page.get_by_label("Topologies")).to_have_value("zone=d")

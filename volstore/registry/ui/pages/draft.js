@@ -12,7 +12,9 @@ import { bytes, parseSize, visible } from '../words.js'
 /** The form's fields that are maps, with a line for each entry. */
 export const MAPS = ['Meta', 'Secrets', 'Parameters', 'Context']
 const TEXTS = ['ID', 'Name', 'Namespace', 'ExternalID', 'PluginID']
-const FIELDS = [...TEXTS, 'Capacity', 'Modes', 'FSType', 'MountFlags', ...MAPS]
+export const BOUNDS = ['RequestedCapacityMin', 'RequestedCapacityMax']
+const SIZES = ['Capacity', ...BOUNDS]
+const FIELDS = [...TEXTS, ...SIZES, 'Modes', 'Topologies', 'FSType', 'MountFlags', ...MAPS]
 
 /** A read shows this in place of the mount flags. Sent back alone, it keeps them. */
 export const REDACTED = '[REDACTED]'
@@ -50,10 +52,35 @@ export const textOfModes = (modes) => modes.map((mode) => mode.join(' ')).join('
 /** @param {[string, string][]} entries */
 const linesOf = (entries) => entries.map((entry) => entry.join('=')).join('\n')
 
+/** A topology's segments are at its top, or in a field of their own. @param {Volume} topology */
+const isFlat = (topology) => typeof topology.Segments !== 'object'
+
+/** @param {Volume} topology @returns {[string, string][]} */
+const segmentsOf = (topology) => Object.entries((isFlat(topology) ? topology : topology.Segments) ?? {})
+
+/** A line of the field Topologies, with a line for each segment. @param {string} line */
+const segmentLines = (line) => line.replaceAll(',', '\n')
+
+/**
+ * The API changes the topologies only of a free volume that was registered with its modes at its top, which is the only
+ * kind that shows an access mode while it is free. The form also needs a line to hold each topology.
+ * @param {Volume} volume
+ */
+export const hasOpenTopologies = ({ AccessMode, ReadAllocs, WriteAllocs, Topologies }) =>
+  Boolean(AccessMode) &&
+  Object.keys({ ...ReadAllocs, ...WriteAllocs }).length === 0 &&
+  /** @type {Volume[]} */ (Topologies ?? [])
+    .flatMap(segmentsOf)
+    .every(([name, value]) => fitsALine([name, value]) && value === value.trim() && !(name + value).includes(','))
+
 /** A volume's field as the form shows it. @param {Volume} volume @param {string} name @returns {string} */
 export function textOf(volume, name) {
   if (MAPS.includes(name)) return linesOf(Object.entries(volume[name] ?? {}).filter(fitsALine))
-  if (name === 'Capacity') return volume.Capacity ? bytes(volume.Capacity) : ''
+  if (SIZES.includes(name)) return volume[name] ? bytes(volume[name]) : ''
+  if (name === 'Topologies')
+    return /** @type {Volume[]} */ (volume.Topologies ?? [])
+      .map((topology) => linesOf(segmentsOf(topology).sort()).replaceAll('\n', ', '))
+      .join('\n')
   if (name === 'FSType') return volume.MountOptions?.FSType ?? ''
   if (name === 'MountFlags') return (volume.MountOptions?.MountFlags ?? []).join('\n')
   if (name !== 'Modes') return volume[name] ?? ''
@@ -147,12 +174,18 @@ export class Draft {
     // A volume that was registered with modes at its top keeps that form only if they are sent back.
     const repeated = [...REPEATED.split(' '), 'AccessMode', 'AttachmentMode']
     const made = this.registered ? Object.fromEntries(repeated.map((name) => [name, base[name]])) : { ...base }
+    // The API takes the least and the largest size as a pair.
+    if (this.edited().some((name) => BOUNDS.includes(name))) for (const name of BOUNDS) made[name] = base[name]
     for (const name of this.edited()) {
       const text = this.text(name)
       if (TEXTS.includes(name)) made[name] = text.trim()
       else if (MAPS.includes(name))
         made[name] = Object.fromEntries([...this.unshown(name), ...entriesOf(text, base[name])])
-      else if (name === 'Capacity') made.Capacity = text.trim() && !sizeFault(text) ? parseSize(text) : 0
+      else if (SIZES.includes(name)) made[name] = text.trim() && !sizeFault(text) ? parseSize(text) : 0
+      else if (name === 'Topologies')
+        made.Topologies = filledLines(text)
+          .map((line) => Object.fromEntries(entriesOf(segmentLines(line))))
+          .map((Segments) => (base.Topologies?.some(isFlat) ? Segments : { Segments }))
       else if (name === 'FSType') made.MountOptions = { ...made.MountOptions, FSType: text.trim() }
       else if (name === 'MountFlags')
         made.MountOptions = { ...made.MountOptions, MountFlags: filledLines(text).map((flag) => flag.trim()) }
@@ -174,7 +207,8 @@ export class Draft {
     const found = this.registered ? {} : identityFaults(this.volume())
     for (const name of this.edited()) {
       const text = this.text(name)
-      const staysSet = this.registered && ['Name', 'Capacity'].includes(name)
+      const isLastBound = BOUNDS.includes(name) && BOUNDS.every((bound) => !this.text(bound).trim())
+      const staysSet = this.registered && (['Name', 'Capacity'].includes(name) || isLastBound)
       const fault = staysSet && !text.trim() ? 'This can be replaced, but not emptied.' : CHECKS[name]?.(text)
       if (fault) found[name] = fault
     }
@@ -219,7 +253,8 @@ function sizeFault(text) {
 /** The error in a field's text, by field. @type {Record<string, (text: string) => string | false | undefined>} */
 const CHECKS = {
   ...Object.fromEntries(MAPS.map((name) => [name, linesFault])),
-  Capacity: sizeFault,
+  ...Object.fromEntries(SIZES.map((name) => [name, sizeFault])),
+  Topologies: (text) => filledLines(text).map(segmentLines).map(linesFault).find(Boolean),
   Modes: (text) => new Set(filledLines(text)).size < filledLines(text).length && 'A mode is given twice.',
   MountFlags: (text) =>
     text.includes(REDACTED) &&
@@ -229,6 +264,6 @@ const CHECKS = {
 
 /** The fields in which two readings of a volume differ. @param {Volume} one @param {Volume} other */
 export const differences = (one, other) =>
-  [...REPEATED.split(' '), 'Meta', 'Parameters', 'Capacity'].filter(
+  [...REPEATED.split(' '), 'Meta', 'Parameters', 'Topologies', ...SIZES].filter(
     (name) => JSON.stringify(one[name]) !== JSON.stringify(other[name]),
   )

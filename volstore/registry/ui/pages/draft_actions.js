@@ -3,7 +3,7 @@
 import { to, volumeAddress } from '../address.js'
 import { attempt, get, Refused, segment } from '../api.js'
 import { h } from '../dom.js'
-import { confirm } from '../parts/action.js'
+import { confirm, tell } from '../parts/action.js'
 import { OWN } from '../parts/conditions.js'
 import { inWords, isOutdated } from '../parts/refusals.js'
 import { draw } from '../showing.js'
@@ -26,7 +26,9 @@ export const LABELS = {
   Meta: 'Labels',
   RequestedCapabilities: 'Access modes',
   MountOptions: 'Mount options',
-  RequestedTopologies: 'Topology',
+  RequestedTopologies: 'Requested topologies',
+  RequestedCapacityMin: 'Least size',
+  RequestedCapacityMax: 'Largest size',
 }
 
 /** @param {string[]} names */
@@ -77,6 +79,7 @@ const NAMED = Object.entries({
   Context: /\bcontext/i,
   ExternalID: /external ?id/i,
   Modes: /capabilit|access mode/i,
+  RequestedCapacityMax: /max requested capacity/i,
   Capacity: /\bcapacity/i,
   ID: /volume id/i,
   Name: /volume name|validation: name/i,
@@ -92,11 +95,16 @@ function placed(draft, error) {
   const shown = NAMED.filter(([name]) => document.getElementById(name))
   const [name] = shown.find(([, pattern]) => pattern.test(words)) ?? []
   if (!name) return false
-  draft.refusals[name] = inWords(error)
+  refuse(draft, name, inWords(error))
+  return true
+}
+
+/** @param {Draft} draft @param {string} name @param {string} why */
+function refuse(draft, name, why) {
+  draft.refusals[name] = why
   draw()
   // The dialog gives the focus back to its button when it closes.
   document.querySelector('dialog')?.addEventListener('close', focusFault)
-  return true
 }
 
 export const focusFault = () => /** @type {HTMLElement | null} */ (document.querySelector('[aria-invalid]'))?.focus()
@@ -151,7 +159,9 @@ export function askToChange(draft, done) {
     consequence: [
       edited.length ? `You have changed: ${listed(edited)}.` : 'You have changed nothing.',
       edited.includes('Secrets') ? secrets : 'Its secrets stay.',
-      'No disk is made or changed.',
+      raisesLeastSize(draft)
+        ? h('b', {}, 'If a plugin can grow its disk, the disk grows to the least size, and can never shrink again.')
+        : 'No disk is made or changed.',
     ],
     does: 'Change now',
     danger: false,
@@ -167,18 +177,38 @@ export function askToChange(draft, done) {
         }
         return attempt(write(`volume/csi/${segment(place.ID)}`, { method: 'PUT', query, body: draft.volume() }))
       }
-      let { error } = await send()
+      let { value, error } = await send()
       if (isOutdated(error)) {
         await catchUp(draft)
-        ;({ error } = await send())
+        ;({ value, error } = await send())
       }
       if (isOutdated(error)) throw new Error('The volume has just changed again. Confirm again to try once more.')
       if (error && placed(draft, error)) return
       if (error) throw error
+      if (edited.includes('Topologies') && (await keptItsTopologies(draft))) return refuse(draft, 'Topologies', KEPT)
       done()
       location.hash = volumeAddress(place)
+      // The server says only in a warning that it couldn't grow the disk.
+      const warned = raisesLeastSize(draft) && value?.value?.Warnings
+      if (warned) addEventListener('hashchange', () => tell(`${place.ID} is changed`, warned), { once: true })
     },
   })
+}
+
+/** @param {Draft} draft */
+const raisesLeastSize = (draft) => draft.volume().RequestedCapacityMin > draft.registered?.RequestedCapacityMin
+
+const KEPT =
+  'All else is changed, but the volume hasn’t taken these topologies. They change only while it is free and has the ' +
+  'access mode with which it was registered, and a volume that requires topologies can’t be without them.'
+
+/** The API ignores topologies that it can't take. The draft then goes on from the changed volume. @param {Draft} draft */
+async function keptItsTopologies(draft) {
+  const sent = draft.volume()
+  const now = await read(sent)
+  if (textOf(now, 'Topologies') === textOf(sent, 'Topologies')) return false
+  draft.rebase(now)
+  return true
 }
 
 /** Go on from the volume as it is now. Throws if the user must know of that first. @param {Draft} draft */

@@ -15,7 +15,7 @@ import { forms } from '../parts/unsent.js'
 import { lifecycleDenial, usualNamespace } from '../rights.js'
 import { draw as redraw, show } from '../showing.js'
 import { counted } from '../words.js'
-import { Draft, identityFaults, MAPS, modesOf, REDACTED, textOfModes } from './draft.js'
+import { BOUNDS, Draft, hasOpenTopologies, identityFaults, MAPS, modesOf, REDACTED, textOfModes } from './draft.js'
 import {
   askToChange,
   askToRegister,
@@ -243,6 +243,10 @@ const valueOf = (/** @type {Event} */ event) => /** @type {HTMLInputElement} */ 
 
 const ONLY_UNUSED = ' This can change only while the volume is free.'
 const NO_PLUGINS = 'No plugin is known yet: see `volstore plugin register --help`.'
+const BOUND_HINTS = [
+  'The volume asks for at least this size. A plugin that can grow a smaller disk does so.',
+  'The volume asks for at most this size.',
+]
 const MOST_LINES = 20
 
 /** The fields on which the rights, the existing volumes and the shared disks depend. */
@@ -265,7 +269,12 @@ function fields(data) {
       draft.text('MountFlags').includes(REDACTED) && ` ${REDACTED} keeps the present flags, which are never shown.`,
     ]),
   ]
-  if (draft.registered) return h('div', { class: 'fields' }, name, !data.isMadeHere && size, settings)
+  if (draft.registered) {
+    const bounds = BOUNDS.map((bound, place) => field('input', bound, {}, BOUND_HINTS[place]))
+    const isOpen = (!data.isMadeHere && hasOpenTopologies(draft.registered)) || draft.edited().includes('Topologies')
+    const topologies = isOpen && lines('Topologies', 'Where the disk can be reached. A line for each: zone=a, rack=1.')
+    return h('div', { class: 'fields' }, name, !data.isMadeHere && size, bounds, settings, topologies)
+  }
   const plugins = (data.plugins.value ?? []).map((row) => [
     row.ID,
     row.OnlyListed ? row.ID : `${row.ID}, healthy on ${row.NodesHealthy} of ${counted(row.NodesExpected, 'node')}`,
