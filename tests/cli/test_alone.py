@@ -73,6 +73,7 @@ async def test_forgetting_all_spares_the_disks_that_a_plugin_can_delete(api, cli
     await api.register("mounted")
     for id in ("a", "mounted"):
         await cli("volume", "deregister", id)
+    await api.do("PUT", "/v1/node/node-1/purge")  # Its plugin may come back.
     for code in (0, 1):
         forgot = await cli("volume", "bin", "forget", "--all", "--yes")
         assert (forgot.code, "can delete their disks: mounted" in forgot.stderr) == (code, True)

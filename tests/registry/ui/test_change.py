@@ -140,6 +140,7 @@ def test_a_form_outlasts_its_session_for_its_owner_alone_and_a_sign_out_asks(pag
         with registry.site.client(secret=secret) as client:
             accessor = client.get("/v1/acl/token/self")["AccessorID"]
         registry.client.request("DELETE", f"/v1/acl/token/{accessor}", {})
+        page.goto(f"#/register?after={accessor}")
         expect(page.get_by_role("heading", level=1)).to_have_text("Sign in")
 
     registry.open(page, "#/register", ann := registry.token_for("ann", rules))

@@ -10,7 +10,7 @@ import { icon } from '../icons.js'
 import { action } from '../parts/action.js'
 import { brokenPart, head, withCode } from '../parts/pieces.js'
 import { inWords } from '../parts/refusals.js'
-import { access, signInFirst } from '../parts/session.js'
+import { access, signedOutBy, signInFirst } from '../parts/session.js'
 import { forms } from '../parts/unsent.js'
 import { lifecycleDenial, usualNamespace } from '../rights.js'
 import { draw as redraw, show } from '../showing.js'
@@ -96,6 +96,7 @@ async function load({ path: [, namespace, id], query }, signal) {
     diskWarnings(fresh, signal),
     id ? attempt(get(`volume/csi/${segment(id)}/disk`, { namespace }, signal)) : undefined,
   ])
+  signedOutBy(namespaces.error)
   if (!namespaces.value?.length) signInFirst()
   return {
     form,
