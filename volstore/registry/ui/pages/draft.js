@@ -174,7 +174,7 @@ export class Draft {
     // A volume that was registered with modes at its top keeps that form only if they are sent back.
     const repeated = [...REPEATED.split(' '), 'AccessMode', 'AttachmentMode']
     const made = this.registered ? Object.fromEntries(repeated.map((name) => [name, base[name]])) : { ...base }
-    // The API takes the least and the largest size as a pair.
+    // The API takes the minimum and the maximum size as a pair.
     if (this.edited().some((name) => BOUNDS.includes(name))) for (const name of BOUNDS) made[name] = base[name]
     for (const name of this.edited()) {
       const text = this.text(name)

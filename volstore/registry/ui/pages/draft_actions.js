@@ -27,8 +27,8 @@ export const LABELS = {
   RequestedCapabilities: 'Access modes',
   MountOptions: 'Mount options',
   RequestedTopologies: 'Requested topologies',
-  RequestedCapacityMin: 'Least size',
-  RequestedCapacityMax: 'Largest size',
+  RequestedCapacityMin: 'Minimum size',
+  RequestedCapacityMax: 'Maximum size',
 }
 
 /** @param {string[]} names */
@@ -159,8 +159,8 @@ export function askToChange(draft, done) {
     consequence: [
       edited.length ? `You have changed: ${listed(edited)}.` : 'You have changed nothing.',
       edited.includes('Secrets') ? secrets : 'Its secrets stay.',
-      raisesLeastSize(draft)
-        ? h('b', {}, 'If a plugin can grow its disk, the disk grows to the least size, and can never shrink again.')
+      raisesMinimum(draft)
+        ? h('b', {}, 'If a plugin can grow its disk, the disk grows to the minimum size, and can never shrink again.')
         : 'No disk is made or changed.',
     ],
     does: 'Change now',
@@ -189,14 +189,14 @@ export function askToChange(draft, done) {
       done()
       location.hash = volumeAddress(place)
       // The server says only in a warning that it couldn't grow the disk.
-      const warned = raisesLeastSize(draft) && value?.value?.Warnings
+      const warned = raisesMinimum(draft) && value?.value?.Warnings
       if (warned) addEventListener('hashchange', () => tell(`${place.ID} is changed`, warned), { once: true })
     },
   })
 }
 
 /** @param {Draft} draft */
-const raisesLeastSize = (draft) => draft.volume().RequestedCapacityMin > draft.registered?.RequestedCapacityMin
+const raisesMinimum = (draft) => draft.volume().RequestedCapacityMin > draft.registered?.RequestedCapacityMin
 
 const KEPT =
   'All else is changed, but the volume hasn’t taken these topologies. They change only while it is free and has the ' +
