@@ -117,3 +117,19 @@ def test_the_advice_for_another_id_keeps_everything_and_the_old_page_leads_on(pa
     page.goto("#/volumes/default/r1")
     expect(card(page, "Under another ID").get_by_role("link")).to_have_text("r1-old")
     expect(page.get_by_role("main")).not_to_contain_text("volstore volume restore")
+
+
+@pytest.mark.parametrize(("ids", "disk"), [(["diskless"], ""), (["twin-1", "twin-2"], "shared")])
+def test_no_advice_leads_to_the_bin_if_the_volume_cant_come_back_from_there(page, registry, ids, disk):
+    registry.register(*ids, ExternalID=disk)
+    registry.open(page, f"#/register/default/{ids[0]}")
+    expect(page.locator(".head p")).to_have_text("Its plugin and its disk never change.")
+    registry.deregister(ids[0])
+    assert registry.client.get("/v1/volumes/kept", volume_id=ids[0]) == []
+
+
+def test_a_deregister_says_if_the_bin_wont_keep_the_volume(page, registry):
+    registry.register("unkept", ExternalID="")
+    registry.open(page, "#/volumes/default/unkept")
+    press(page, "Deregister")
+    expect(page.get_by_role("dialog")).to_contain_text("the bin keeps neither its settings nor its secrets")

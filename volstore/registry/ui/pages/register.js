@@ -15,6 +15,7 @@ import { forms } from '../parts/unsent.js'
 import { lifecycleDenial, usualNamespace } from '../rights.js'
 import { draw as redraw, show } from '../showing.js'
 import { counted } from '../words.js'
+import { ownersOf } from './disks.js'
 import { BOUNDS, Draft, hasOpenTopologies, identityFaults, MAPS, modesOf, REDACTED, textOfModes } from './draft.js'
 import {
   askToChange,
@@ -39,7 +40,7 @@ import { modeChoices } from './mode_choices.js'
  *   `of`: its key in `forms`. `source`: the file's text. `problem` and `warnings` are the
  *   server's words about the text `parsed`, and `many` are its volumes if it has several.
  * @typedef {{form: Form, plugins: Part<PluginItem[]>, namespaces: Part<{Name: string}[]>, denied: string, isMadeHere: boolean,
- *   taken: (Volume | undefined)[], shared: import('./draft_actions.js').DiskWarning[]}} Data
+ *   canComeBack: boolean, taken: (Volume | undefined)[], shared: import('./draft_actions.js').DiskWarning[]}} Data
  *   For each volume to register, `taken` has the registered volume with its ID, and `shared` a warning about its disk.
  */
 
@@ -86,7 +87,7 @@ const volumesOf = ({ many, draft }) =>
 async function load({ path: [, namespace, id], query }, signal) {
   const form = await formFor(namespace, id, query.namespace, signal)
   const fresh = id ? [] : volumesOf(form)
-  const [plugins, namespaces, denials, taken, shared, disk] = await Promise.all([
+  const [plugins, namespaces, denials, taken, shared, disk, owners] = await Promise.all([
     attempt(get('plugins', { type: 'csi' }, signal)),
     attempt(get('namespaces', {}, signal)),
     Promise.all(volumesOf(form).map((volume) => lifecycleDenial(volume.Namespace || 'default'))),
@@ -95,6 +96,7 @@ async function load({ path: [, namespace, id], query }, signal) {
     ),
     diskWarnings(fresh, signal),
     id ? attempt(get(`volume/csi/${segment(id)}/disk`, { namespace }, signal)) : undefined,
+    ownersOf(form.draft.registered ?? {}, signal),
   ])
   signedOutBy(namespaces.error)
   if (!namespaces.value?.length) signInFirst()
@@ -104,10 +106,15 @@ async function load({ path: [, namespace, id], query }, signal) {
     namespaces,
     denied: denials.find(Boolean) ?? '',
     isMadeHere: Boolean(disk?.value?.CSIName),
+    // The bin takes no volume without a disk, and a restore is refused while another volume has the disk.
+    canComeBack: owners.registered !== undefined && !owners.isShared,
     taken,
     shared,
   }
 }
+
+const FOR_ANOTHER_ID =
+  ' For another ID, deregister the volume, and restore it from the bin under that ID, which keeps all its settings and secrets.'
 
 /** @param {Data} data @param {Address} at */
 function draw(data, { path: [, namespace = '', id] }) {
@@ -123,7 +130,7 @@ function draw(data, { path: [, namespace = '', id] }) {
     head(
       id ? `Change ${id}` : 'Register a volume',
       id
-        ? 'Its plugin and its disk never change. For another ID, deregister the volume, and restore it from the bin under that ID, which keeps all its settings and secrets.'
+        ? ['Its plugin and its disk never change.', data.canComeBack && FOR_ANOTHER_ID]
         : 'The disk must exist at its provider. This makes it known here, so that it can be claimed.',
     ),
     brokenPart([data.plugins, data.namespaces]),

@@ -74,7 +74,9 @@ function deregister(volume, held) {
     title: `Deregister ${volume.ID}?`,
     consequence: [
       'Nobody can claim the volume until it is restored or registered again.',
-      ['Its data stay: the disk ', b(volume.ExternalID), ' is neither deleted nor changed.'],
+      volume.ExternalID
+        ? ['Its data stay: the disk ', b(volume.ExternalID), ' is neither deleted nor changed.']
+        : b('It has no external ID, so the bin keeps neither its settings nor its secrets.'),
       named
         ? [
             b(named.Holder ?? ''),
