@@ -18,6 +18,10 @@ const AGAIN = 1000
 const REFUSED = 30_000
 /** The same after a refusal: the token may get the right later. */
 
+const ALL_ALLOWED = 'all_allowed=true'
+/** A server of 0.8 takes ALL_ALLOWED for all topics, which few tokens may follow. Any reader of volumes may follow these. */
+const OF_VOLUMES = 'topic=CSIVolume'
+
 /** By token: each sees other events. @type {Map<string, Stream>} */
 const streams = new Map()
 
@@ -64,14 +68,13 @@ function leave(port, token) {
 /** @param {Stream} stream @param {AbortSignal} signal */
 async function follow(stream, signal) {
   let seen = '0'
+  let topics = ALL_ALLOWED
   while (!signal.aborted) {
     let pause = AGAIN
     try {
       const { index } = stream
       const blocks = index === undefined
-      const path = blocks
-        ? `volumes?type=csi&per_page=1&index=${seen}`
-        : `event/stream?index=${index + 1}&all_allowed=true`
+      const path = blocks ? `volumes?type=csi&per_page=1&index=${seen}` : `event/stream?index=${index + 1}&${topics}`
       const headers = stream.token ? { 'X-Nomad-Token': stream.token } : undefined
       const response = await fetch(`${stream.base}${path}&namespace=*`, {
         headers,
@@ -84,7 +87,12 @@ async function follow(stream, signal) {
         const isPlain = response.headers.get('Content-Type')?.startsWith('text/plain') // A proxy sends HTML.
         const text = (isPlain && (await response.text())) || `The server answered ${response.status}.`
         // A server that has just started may not know the token yet, which says nothing about the token's rights.
-        if (response.status === 403 && text !== 'ACL token not found') pause = REFUSED
+        const isDenied = response.status === 403 && text !== 'ACL token not found'
+        if (isDenied && !blocks && topics === ALL_ALLOWED) {
+          topics = OF_VOLUMES
+          continue
+        }
+        if (isDenied) pause = REFUSED
         throw new Error(text)
       }
       if (blocks) {
@@ -100,6 +108,7 @@ async function follow(stream, signal) {
       if (signal.aborted) return
       tell(stream, { lost: /** @type {Error} */ (error).message, refused: pause === REFUSED })
     }
+    topics = ALL_ALLOWED
     await new Promise((done) => setTimeout(done, pause))
   }
 }

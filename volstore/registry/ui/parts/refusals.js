@@ -29,6 +29,7 @@ const BUTTONS = [
   [`(?<=with |is still there: )${command('restore')}`, '“Restore” in the bin'],
   [`first run ${command('deregister')}`, 'first press “Deregister” on that volume’s page'],
   [String.raw`with "Secrets": \{\} \(in a file, secrets \{\}\)`, 'with the box below this field'],
+  ['the query parameter "search" means nothing here.*', 'this list can be searched once all servers are upgraded.'],
   [String.raw`\nData of this name is in these places:(?:\n\* in the bin.*)+$`, ''],
 ].map(([pattern, words]) => /** @type {const} */ ([new RegExp(pattern, 'g'), words]))
 
