@@ -9,7 +9,7 @@ from playwright.sync_api import expect
 import volstore.registry.ui
 from tests.process.builds import PREVIOUS_RELEASE, release
 from tests.registry.ui.conftest import watched
-from tests.registry.ui.outages import open_volumes
+from tests.registry.ui.outages import sign_in
 from tests.registry.ui.secured import WIDE, WRITER
 from tests.registry.ui.tabs import Tabs
 from tests.releases import trees
@@ -50,7 +50,8 @@ def test_events_and_the_bin_work_and_no_other_disk_is_taken_for_the_typed_one(pa
     for id in "ab":
         done("PUT", f"volume/csi/{id}", {"ID": id, "PluginID": "p", "ExternalID": f"disk-{id}", **WRITER}, root)
         done("DELETE", f"volume/csi/{id}", None, root)
-    open_volumes(page, team)
+    page.goto("#/volumes")
+    sign_in(page, team)
     expect(page.get_by_role("heading", level=1)).to_have_text("Volumes")
     page.goto("#/events")
     expect(page.locator(".events")).to_contain_text("b deregistered")
