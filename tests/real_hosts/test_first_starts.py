@@ -3,6 +3,7 @@
 import pytest
 
 from tests.parts import nightly
+from tests.real_hosts.lab import until
 from tests.real_hosts.services import hosts, service
 
 __all__ = ["hosts", "service"]
@@ -46,8 +47,17 @@ def test_a_standby_that_lacks_a_bound_file_is_refused_at_the_install_and_later(h
     service.write("Caddyfile", "settings", on=[b])
     service.install("docker compose up", on=[b])
     service.type(b, "mv Caddyfile away")
-    service.has("standby-unfit", "Caddyfile")
-    assert "Caddyfile" in service.refusal(b)
+    service.has("standby-differs", "Caddyfile")
     service.type(b, "mv away Caddyfile")
     service.is_healthy()
     service.move(b)
+
+
+def test_the_only_standby_takes_over_although_it_lacks_a_bound_file(hosts, service):
+    a, b = hosts
+    service.compose(web={"image": "app:1", "volumes": [f"{service.path}:/data", "./timezone:/etc/timezone:ro"]})
+    service.install_unchecked("docker compose up")
+    until(lambda: service.runs_on(a), "a serves")
+    service.has("standby-differs", "timezone")
+    a.sh(f"systemctl stop {service.unit}")
+    until(lambda: service.runs_on(b) and len(service.starts()) == 2, "b takes over")

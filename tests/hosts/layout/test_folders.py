@@ -24,7 +24,7 @@ def owners(tmp_path, monkeypatch):
         command = ["docker", "run", *(f"-v{tmp_path}/{bind}" for bind in binds), "app"]
         known = {"paths": {"db": str(tmp_path)}, "volume": "db", "on_start": "", "on_stop": "", "user": None}
         service = SimpleNamespace(command=command, compose=None, **known)
-        assert not await folders.prepare(service, SimpleNamespace(run=run), SimpleNamespace(call=call), service.paths)
+        await folders.prepare(service, SimpleNamespace(run=run), SimpleNamespace(call=call), service.paths)
         return given
 
     def chown(descriptor, *owner):

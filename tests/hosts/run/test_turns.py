@@ -320,7 +320,11 @@ def test_only_a_job_starts_on_an_unfinished_copy(host, tmp_path, is_service, sta
     assert (host.starts, "hasn't finished copying" in host.agent.standing["Obstacle"]) == (starts, is_service)
 
 
-def test_a_host_that_lacks_a_bound_file_starts_nothing_and_says_so_between_turns(host):
-    host.start("docker run -v /srv/db:/data -v /nonexistent.conf:/app.conf:ro pg")
+def test_a_standby_that_lacks_a_bound_file_says_so_and_still_takes_over(host):
+    host.start("docker run -v /srv/db:/data -v /nonexistent/timezone:/etc/timezone:ro pg", {"Kind": "queued"})
     host.wait(2)
-    assert (host.starts, "its host lacks /nonexistent.conf" in host.agent.standing["Obstacle"]) == (0, True)
+    standing = host.agent.standing
+    assert (standing["Obstacle"], "it lacks /nonexistent/timezone" in standing["Inventory"]["Doubt"]) == ("", True)
+    host.agent.tell(Kind="turn")
+    host.wait(2)
+    assert (host.starts, host.agent.standing["Inventory"]["Doubt"]) == (1, "")

@@ -20,15 +20,13 @@ from volstore.terminal.output import complain
 _FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
-async def prepare(service: Service, engines: Engines, children: Children, directories: Mapping[str, str]) -> str:
-    """Make each missing folder, and give it to the container's user. An empty folder of root's counts as missing too.
-    Returns why the service must not start, or ""."""
+async def prepare(service: Service, engines: Engines, children: Children, directories: Mapping[str, str]) -> None:
+    """Make each missing folder, and give it to the container's user. An empty folder of root's counts as missing."""
     if not engine_of(service):
-        return ""
+        return
     review = Review(service, engines.run)
     try:
-        if obstacle := rules.obstacle_of(layout := await review.read()):
-            return obstacle
+        layout = await review.read()
         seats = [(part, one, rules.seat_of(layout, one)) for part in layout.parts for one in part.mounts]
         binds = [
             (part, one, directories[seat[0]], seat[1]) for part, one, seat in seats if seat and seat[0] in directories
@@ -43,7 +41,6 @@ async def prepare(service: Service, engines: Engines, children: Children, direct
                 complain(f"Warning: {top / folder} can't be made for the container's user: {os.strerror(code)}")
     except OSError as error:  # The command will say what is wrong with the engine.
         complain(f"Warning: the folders of the service's containers can't be prepared: {error}")
-    return ""
 
 
 def _is_in_use(top: str, folder: PurePosixPath, others: Collection[str]) -> bool:
