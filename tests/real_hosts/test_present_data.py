@@ -173,3 +173,18 @@ def test_a_folder_that_is_named_after_the_containers_random_host_name_is_found_a
     assert "Nothing was changed" in service.type(a, f"echo n | script -qc '{typed}' /dev/null")
     service.type(a, f"echo y | script -qec '{typed}' /dev/null")
     assert len(service.starts(name)) == 2
+
+
+def test_a_store_that_saves_only_when_it_stops_is_not_left_out(hosts, service):
+    a = hosts[0]
+    saving = "trap 'mkdir -p /db; echo 500 > /db/dump.rdb; exit' TERM; while :; do sleep 0.1; done"
+    store = {"image": "tool", "container_name": "store", "volumes": ["./data:/data"], "command": ["sh", "-c", saving]}
+    service.compose(store=store)
+    service.type(a, "docker compose up -d")
+    add_row(a, "store", "old")
+    service.compose(store=store | {"volumes": (mounts := [f"{service.path}/data:/data"])})
+    cure = binds(service.refused("docker compose up", "--yes"))["/db"]
+    assert rows(a, "store") == ["old"]
+    service.compose(store=store | {"volumes": [*mounts, cure]})
+    service.install("docker compose up", "--yes", on=[a])
+    assert (rows(a, "store"), rows(a, "store", file="/db/dump.rdb")) == (["old"], ["500"])

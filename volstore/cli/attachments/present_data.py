@@ -134,6 +134,13 @@ class Application:
     def forget_places(self) -> None:
         self._note.unlink(missing_ok=True)
 
+    def _unmounted(self, part: Part, each: Facts, place: str) -> Flaw:
+        return Flaw(
+            f"the container {each.name} has files at {place}, where the service would have no mount",
+            f"add {rules.new_bind(self._layout, part, PurePosixPath(place))}. If the service needs none of those "
+            f"files, run `{self._engine} rm -f {each.name}`, which leaves its volumes and binds",
+        )
+
     def flaws(self) -> Iterator[Flaw]:
         """Yield what the containers have that no copy would bring to the service."""
         for part, each in self.containers if self._is_new else ():
@@ -141,11 +148,7 @@ class Application:
             layer = [file for file in self._former(part).layer if not is_scratch(file)]
             lost = [at for at in former.without_mount(part, list(data)) if has_files(data[at])]
             for place in (*lost, *layers.places_of(former.without_mount(part, layer))):
-                yield Flaw(
-                    f"the container {each.name} has files at {place}, where the service would have no mount",
-                    f"add {rules.new_bind(self._layout, part, PurePosixPath(place))}. If the service needs none of "
-                    f"those files, run `{self._engine} rm -f {each.name}`, which leaves its volumes and binds",
-                )
+                yield self._unmounted(part, each, place)
             name = self._shown[each.container.id]["Config"].get("Hostname")
             if name and name != part.host_name and any(_is_named_in(name, Path(path)) for path in data.values()):
                 yield Flaw(
@@ -286,7 +289,7 @@ class Application:
                 for each in reversed(running):  # A container may need those that were made before it.
                     verb, back = ("pause", "unpause") if each in paused else ("stop", "start")
                     undoing.callback(self._try, f"{each.name} doesn't run again", back, each.container.id)
-                    self._ask(verb, each.container.id)
+                    self._halt(verb, each)
                 transfers = [each for each in self._transfers(has_stopped=True) if each not in occupied]
                 if any(map(copy.is_occupied, transfers)):
                     raise OSError("a container has written files at its stop for which the volume has data already")
@@ -304,6 +307,20 @@ class Application:
         for each in paused:
             self._try(f"{each.name} is still paused", "rm", "-f", each.container.id)
         echo("The data is copied. Delete the originals once the service works")
+
+    def _halt(self, verb: str, each: Facts) -> None:
+        """Stop or pause a container. Raises Failed if its stop has written data that no copy would bring along."""
+        id, is_checked = each.container.id, self._is_new and not each.is_removed
+        earlier = layers.changes_in(self._ask("diff", id)) if is_checked else {}
+        self._ask(verb, id)
+        files = (
+            layers.files_in(self._ask("diff", id), [one["Destination"] for one in each.mounts]) if is_checked else []
+        )
+        part = next(part for part, one in self.containers if one == each)
+        fresh = [file for file in files if file not in earlier and not is_scratch(file)]
+        for place in layers.places_of(former.without_mount(part, fresh)):
+            what, cure, *_ = self._unmounted(part, each, place)
+            raise Failed(f"Error: the service isn't installed, because after its stop {what}. Cure: {cure}")
 
     def _try(self, otherwise: str, *words: str) -> None:
         try:
