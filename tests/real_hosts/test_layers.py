@@ -62,8 +62,10 @@ def test_a_layer_keeps_no_standby_from_taking_over_and_its_old_files_never_come_
     assert (service.runs_on(a), len(service.starts())) == (True, 1)
     a.sh(f"systemctl restart {service.unit}")
     until(lambda: service.runs_on(b), "b takes over")
+    until(lambda: a.sh("docker images -q 'volstore-kept:web-*'"), "a has saved the layer")
     service.move(a)
     assert a.sh("docker exec web sh -c 'ls /rows 2>/dev/null || true'") == ""
+    assert a.sh("docker run --rm --network none $(docker images -q 'volstore-kept:web-*') cat /rows") == "500\n"
     service.is_healthy()
 
 
@@ -76,6 +78,9 @@ def test_a_store_that_saves_only_when_it_stops_is_named_after_the_trial_move(hos
     service.move(hosts[1])
     service.has("data-stranded", "docker container store at /db on node a")
     assert hosts[0].sh("docker export store | tar xO db/dump.rdb") == "500\n"
+    service.move(hosts[0])
+    kept = "$(docker images -q 'volstore-kept:store-*')"
+    assert hosts[0].sh(f"docker run --rm --network none {kept} cat /db/dump.rdb") == "500\n"
 
 
 def test_a_container_that_a_part_has_started_stops_a_move_until_the_owner_accepts_it(hosts, service):

@@ -133,6 +133,18 @@ def test_a_project_gets_new_containers_only_if_another_host_has_served(host, tol
 
 
 @pytest.mark.parametrize(
+    ("file", "accepted", "number"), [("/db/rows", [], 1), ("/db/rows", ["layer /db"], 0), ("/app.pid", [], 0)]
+)
+def test_a_standby_saves_the_data_in_a_layer_that_its_next_turn_would_delete(host, file, accepted, number):
+    old = host.docker.run("pg", BY_PATH, labels=OF_PROJECT)
+    old.layer = {file}
+    old.end("stop")
+    host.start(COMPOSE, {"Kind": "queued", "WasHere": False, "Images": {"pg": "1"}, "Accepted": accepted})
+    host.wait(4)
+    assert sum(image.startswith("volstore-kept:pg-") for image in host.docker.images) == number
+
+
+@pytest.mark.parametrize(
     ("image", "mount", "job", "starts"),
     [
         ("pg:17", BY_NAME, "db:/data", 0),

@@ -6,24 +6,26 @@ image, so this has a task of its own, for which no start and no failover waits.
 """
 
 import asyncio
+import contextlib
 import re
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 
 from volstore.hosts.run.containers import placement
-from volstore.hosts.run.containers.engines import Engines
+from volstore.hosts.run.containers.engines import Engines, json_in
 from volstore.hosts.run.containers.inspection import Facts
 from volstore.hosts.run.containers.members import Members
 from volstore.hosts.run.service import News, Service
 from volstore.linux.engines import containers, layers
-from volstore.linux.engines.compose import ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL
+from volstore.linux.engines.compose import ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL, Project
 from volstore.linux.engines.containers import Container
+from volstore.linux.process.workload import ExitError
 from volstore.protocol.work import IN_LAYER, LONGEST_ITEM
 from volstore.terminal.output import complain
 
 SHORTEST_PAUSE, LONGEST_PAUSE, _IDLE_PER_BUSY = 3.0, 60.0, 20
 """The pause between two looks is so many times as long as a look, within these limits."""
-_DIFF_SECONDS = 120.0
+_DIFF_SECONDS, _SAVE_SECONDS, _AGAIN_SECONDS = 120.0, 3600.0, 10.0
 
 
 def is_accepted(file: str, findings: Collection[str]) -> bool:
@@ -149,6 +151,34 @@ class Elsewhere:
             f"the container {each.name} has written {file} in its own layer. To keep that data, bind {folder}:{place} "
             f"on each host. {cure}. For a cache or log, use a tmpfs"
         )
+
+
+async def keep_old_layers(service: Service, news: News, engines: Engines) -> None:
+    """A project that returns to this standby gets new containers, but an old layer may have the only copy of some data.
+    So save each such layer as an image. A container that has failed at once has nothing to lose, and a service that
+    keeps failing would leave thousands of images."""
+    await news.until(lambda: news.has_old_layers)
+    while service.compose is not None:
+        with contextlib.suppress(OSError, ValueError):  # Health names a silent engine and an unreadable Compose file.
+            config, parts = [*service.compose.prefix, "config", "--format=json"], service.compose.parts
+            project = news.project or Project(json_in(await engines.run(config))["name"], parts)
+            found = await engines.members(project, "--all")
+            for each in (one for one in found if not (one.exit_code and 0 <= one.finished - one.created < 10)):
+                await _keep_layer(each, engines, news.record.accepted)
+            return
+        await asyncio.sleep(_AGAIN_SECONDS)
+
+
+async def _keep_layer(each: Facts, engines: Engines, accepted: Collection[str]) -> None:
+    engine, id = each.container
+    image = f"volstore-kept:{each.name[:100]}-{id[:12]}"
+    try:
+        files = _data_in(await engines.run([engine, "diff", id], _DIFF_SECONDS), each, 0)
+        if any(not is_accepted(file, accepted) for file in files) and not await engines.image_ids(engine, [image]):
+            await engines.run([engine, "commit", id, image], _SAVE_SECONDS)
+            complain(f"volstore run: the image {image} has the files of {each.name}; remove it once it has no use")
+    except ExitError as error:
+        complain(f"Warning: the files in the layer of {each.name} can't be saved: {error}")
 
 
 def _data_in(diff: str, each: Facts, pid: int) -> list[str]:

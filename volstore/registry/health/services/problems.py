@@ -81,6 +81,7 @@ DATA_STRANDED = declare(
     "A service's earlier container has left misplaced data on a host.",
     "Prune nothing there, and don't move the service back, until you have saved what you need. The engine's command "
     "volume inspect shows a volume's folder, and export writes a container's files as a tar archive. "
+    "If Compose has replaced that container, look for an image volstore-kept. "
     "Then run `volstore service accept {volume}`.",
 )
 CONTAINER_DISARMED = declare(
