@@ -45,6 +45,8 @@ class Application:
     ) -> None:
         self._service, self._layout, self._run, self._is_new = service, layout, run, is_new
         self._engine, self._note = layout.engine, NOTES / f"{unit_name}.json"
+        self._renaming = self._note.with_suffix(".renaming")
+        """This file exists while a whole copy is put into its place. The originals may be gone by then."""
         self._parts = [part for part in layout.parts if part.image]
         self._noted: dict[str, dict[str, str]] = {}
         with contextlib.suppress(FileNotFoundError):
@@ -189,7 +191,7 @@ class Application:
         """Copy the data to the volumes, and return whether there was any. `is_serving` says that the service runs on
         this host, and would move if its containers stopped."""
         transfers, unplaced = self._transfers(), self._unplaced()
-        if not (transfers or unplaced):
+        if not (transfers or unplaced or self._renaming.exists()):
             return False
         volumes = dict.fromkeys([*self._service.paths, *(each.volume for each in transfers)])
         with contextlib.ExitStack() as stack:
@@ -201,6 +203,9 @@ class Application:
                 self._pass_over(transfers, f"the volume is in use: {error.message.removeprefix('Error: ')}")
                 return False
             copy.finish()
+            self._renaming.unlink(missing_ok=True)
+            if not (transfers or unplaced):
+                return True
             whole = [Transfer(volume, PurePosixPath(), "") for volume in volumes] if unplaced else transfers
             if occupied := list(filter(copy.is_occupied, whole)):
                 why = f"{listed([self._place_of(each) for each in occupied])} already has data"
@@ -303,7 +308,10 @@ class Application:
         for _, each in self.containers:
             if each.policy == "always" and (self._data_of(each) or each.container.id in in_layer):
                 self._try(f"a boot may start {each.name} on the originals", "update", "--restart=no", each.container.id)
+        NOTES.mkdir(mode=0o700, parents=True, exist_ok=True)
+        replace_private(self._renaming, b"")
         copy.commit(transfers)
+        self._renaming.unlink()
         for each in paused:
             self._try(f"{each.name} is still paused", "rm", "-f", each.container.id)
         echo("The data is copied. Delete the originals once the service works")
