@@ -103,7 +103,7 @@ async def test_health_in_a_pipe_leads_to_no_backups_of_volumes(api, cli, monkeyp
 async def test_a_refusal_says_that_disks_are_out_of_reach(api, cli, words):
     refused = await cli("volume", *words.split())
     assert (refused.code, OF_HOSTS.findall(refused.stderr)) == (1, [])
-    assert re.search("can't read disks|never touches them", refused.stderr)
+    assert re.search("can't read disks|never touched", refused.stderr)
 
 
 @pytest.mark.timeout(300)

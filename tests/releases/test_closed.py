@@ -105,7 +105,7 @@ def test_a_change_to_what_servers_store_apply_or_send_needs_a_level(change):
         ("volstore/registry/health/services/brakes.py", "if that was right", "if that was meant"),
         ("volstore/registry/api/claims/endpoints.py", "has a claim on volume", "claims volume"),
         ("volstore/registry/http/errors.py", "can't take part in", "is no part of"),
-        ("volstore/protocol/shown.py", "If a place has data already", "If a place has data"),
+        ("volstore/protocol/shown.py", "leave the containers as they are", "keep the containers"),
         ("volstore/registry/http/server/server.py",),
         ("volstore/cli/services.py",),
         ("volstore/hosts/node/daemon.py",),

@@ -234,7 +234,7 @@ def _without_hosts(state: State, found: re.Match[str]) -> str:
     if not only_lists(state.plugin(found[1])):
         return found[0]
     return (
-        f"{found[0]}; this plugin is only registered, so volstore lists its disks and never touches them. To add "
+        f"{found[0]}; this plugin is only registered, so its disks are listed and never touched. To add "
         "or remove a volume, use volume register or volume deregister, and for an entry of the bin, volume bin forget"
     )
 
