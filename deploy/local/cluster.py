@@ -39,6 +39,7 @@ SERVERS = ("s1", "s2", "s3")
 START_WITHIN, STOP_WITHIN = 60.0, 20.0
 _MARKER = "made-by-make-cluster"
 _CONTEXT = "make-cluster"
+_ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 def main() -> int:
@@ -69,7 +70,7 @@ def main() -> int:
     folder.mkdir(exist_ok=True, mode=0o700)
     (folder / _MARKER).touch()
     # An exception, so that the servers are stopped even if a signal comes before all of them run.
-    for number in (signal.SIGTERM, signal.SIGHUP):
+    for number in _ENDING:
         signal.signal(number, _interrupt)
     if given.secure:
         return secured.rehearse(folder, given.port)
@@ -166,8 +167,9 @@ def _sample(addresses: str) -> Heartbeats:
 
 
 def _interrupt(_number: int, _frame: object) -> None:
-    # make passes its own SIGTERM on, so a signal to the whole group comes twice. The second must not break the stop.
-    signal.signal(signal.SIGTERM, lambda *_: None)
+    # make passes its own SIGTERM on, and people press Ctrl-C twice. A second signal must not break the stop.
+    for number in _ENDING:
+        signal.signal(number, lambda *_: None)
     raise KeyboardInterrupt
 
 

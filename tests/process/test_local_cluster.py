@@ -74,17 +74,18 @@ def test_three_nodes_take_the_printed_commands_until_an_interrupt(tmp_path: Path
 
 
 @pytest.mark.usefixtures("clean_surroundings")
-def test_a_second_sigterm_leaves_no_server_behind(tmp_path):
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+def test_a_second_signal_leaves_no_server_behind(tmp_path, number):
     port = first_of_free_ports()
     command = [sys.executable, str(SCRIPT), f"--dir={tmp_path}/c", f"--port={port}"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as running:
         try:
             assert any(line.startswith("In a browser") for line in running.stdout)
-            running.terminate()
+            running.send_signal(number)
             while (tmp_path / "c/s1.pid").exists() and running.poll() is None:
                 time.sleep(0.01)
         finally:
-            running.terminate()
+            running.send_signal(number)
         running.wait(60)
     assert taken(port) == []
 
