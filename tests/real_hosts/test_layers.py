@@ -53,19 +53,42 @@ def test_the_install_fails_and_its_cure_saves_the_rows(hosts, service, form):
     service.is_healthy()
 
 
-def test_a_layer_keeps_no_standby_from_taking_over_and_its_old_files_never_come_back(hosts, service):
+def cure_stranded(host, service, path):
+    """Types health's cure for the image that it names, and returns the file at that path."""
+    engine, image = re.search(r"(\w+) image ([\w:.-]+)", service.has("data-stranded", "volstore-kept:")).groups()
+    made = host.sh(f"{engine} create {image} 2>/dev/null").strip()
+    assert made[:12] not in host.sh(f"{engine} ps -aq --filter label=com.docker.compose.project={service.name}")
+    found = host.sh(f"{engine} cp {made}:{path} /root/saved; cat /root/saved")
+    host.sh(f"{engine} rm {made}; {engine} rmi {image}; volstore service accept {service.name}")
+    return found
+
+
+@pytest.mark.parametrize("engine", ["docker", *nightly(["podman"])])
+@pytest.mark.parametrize("waits", [True, False])
+def test_a_layer_keeps_no_standby_from_taking_over_and_its_old_files_never_come_back(hosts, service, engine, waits):
     a, b = hosts
+    for host in hosts if engine == "podman" else ():
+        if host.run("podman compose --help").returncode:
+            pytest.skip("this podman has no command compose")
+        host.sh("podman image exists app:1 || docker save app:1 | podman load; systemctl start podman.socket")
     service.compose(web={"image": "app:1", "container_name": "web", "volumes": [f"{service.path}:/data"]})
-    service.install("docker compose up")
-    a.sh("docker exec web sh -c 'echo 500 > /rows'")
+    service.install(f"{engine} compose up")
+    a.sh(f"{engine} exec web sh -c 'echo 500 > /rows'")
     service.has("data-misplaced", "/rows in its own layer")
     assert (service.runs_on(a), len(service.starts())) == (True, 1)
-    a.sh(f"systemctl restart {service.unit}")
-    until(lambda: service.runs_on(b), "b takes over")
-    until(lambda: a.sh("docker images -q 'volstore-kept:web-*'"), "a has saved the layer")
-    service.move(a)
-    assert a.sh("docker exec web sh -c 'ls /rows 2>/dev/null || true'") == ""
-    assert a.sh("docker run --rm --network none $(docker images -q 'volstore-kept:web-*') cat /rows") == "500\n"
+    a.sh(f"systemctl {'restart' if waits else 'stop'} {service.unit}")
+    until(lambda: service.runs_on(b) and len(service.starts()) == 2, "b takes over")
+    if waits:
+        service.has("data-stranded", "volstore-kept:web-")
+        service.move(a)
+    else:  # As after a boot, a new run gets its turn at once.
+        b.sh(f"systemctl stop {service.unit}")
+        a.sh(f"systemctl start {service.unit}")
+        until(lambda: service.runs_on(a) and len(service.starts()) == 3, "a serves again")
+        b.sh(f"systemctl start {service.unit}")
+    assert a.sh(f"{engine} exec web sh -c 'ls /rows 2>/dev/null || true' 2>/dev/null") == ""
+    assert cure_stranded(a, service, "/rows") == "500\n"
+    service.move(b)
     service.is_healthy()
 
 
@@ -76,11 +99,10 @@ def test_a_store_that_saves_only_when_it_stops_is_named_after_the_trial_move(hos
     service.compose(store=store | {"command": ["sh", "-c", saving]})
     service.install("docker compose up")
     service.move(hosts[1])
-    service.has("data-stranded", "docker container store at /db on node a")
-    assert hosts[0].sh("docker export store | tar xO db/dump.rdb") == "500\n"
+    id = re.search(r"docker container (\w+) at /db on node a", service.has("data-stranded", " at /db"))[1]
+    assert hosts[0].sh(f"docker cp {id}:/db/dump.rdb - | tar xO") == "500\n"
     service.move(hosts[0])
-    kept = "$(docker images -q 'volstore-kept:store-*')"
-    assert hosts[0].sh(f"docker run --rm --network none {kept} cat /db/dump.rdb") == "500\n"
+    assert cure_stranded(hosts[0], service, "/db/dump.rdb") == "500\n"
 
 
 def test_a_container_that_a_part_has_started_stops_a_move_until_the_owner_accepts_it(hosts, service):

@@ -183,7 +183,7 @@ class ModelDocker:
             case ["diff", _]:
                 await asyncio.sleep(self.diff_seconds)
                 return "".join(f"A {file}\n" for each in named for file in each.layer)
-            case ["commit", _, image]:
+            case ["commit", *_, image]:
                 self.images.add(image)
             case ["rm", id]:
                 self._host.deeds.append(f"remove {self._containers.pop(id).name}")

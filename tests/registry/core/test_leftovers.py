@@ -66,7 +66,7 @@ def test_a_node_agent_of_0_6_0_can_report_for_a_run_that_has_made_remarks():
 
 def test_health_names_the_volume_with_misplaced_data_until_the_owner_accepts_that():
     machine = with_inventories("ab")
-    remarks(machine, "a", Findings(misplaced="beside"), finding="unnamed /pg", lies_in="docker volume 12")
+    remarks(machine, "a", Findings(misplaced="in the docker volume 12"), finding="/pg", lies_in="docker volume 12")
     assert list(health(machine)) == ["data-misplaced"]
     remarks(machine, "a")
     machine.done(SetServiceState(*KEY, "stopped"))
@@ -78,6 +78,12 @@ def test_health_names_the_volume_with_misplaced_data_until_the_owner_accepts_tha
     assert "volstore service accept -- v" in health(machine.restored())["data-stranded"]
     machine.done(AcceptServiceData(*KEY))
     assert health(machine) == {}
+
+
+def test_health_names_the_image_that_the_holder_has_saved_beside_its_misplaced_data():
+    machine = with_inventories("ab")
+    remarks(machine, "a", MISPLACED, finding="layer /db", lies_in="docker image volstore-kept:db-1")
+    assert "in the docker image volstore-kept:db-1 on node" in health(machine)["data-stranded"]
 
 
 def test_the_first_volumes_with_misplaced_data_are_not_pushed_out_by_later_ones():

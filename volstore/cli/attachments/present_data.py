@@ -24,7 +24,7 @@ from volstore.hosts.run.containers import images
 from volstore.hosts.run.containers.inspection import Facts, facts_in
 from volstore.hosts.run.containers.placement import is_scratch
 from volstore.hosts.run.containers.taken_name import START_LABEL
-from volstore.hosts.run.service import Service
+from volstore.hosts.run.service import NOTES, Service
 from volstore.linux.engines import layers
 from volstore.linux.engines.compose import PROJECT_LABEL, Project
 from volstore.linux.process.workload import ExitError
@@ -32,8 +32,6 @@ from volstore.protocol.volume_users import listed
 from volstore.terminal.node_socket import Taken, answer
 from volstore.terminal.output import Failed, FailedInLines, complain, echo
 from volstore.terminal.questions import confirm
-
-NOTES = Path("/var/cache/volstore")
 
 
 class Application:

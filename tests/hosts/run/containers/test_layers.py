@@ -99,7 +99,7 @@ def test_a_move_names_the_file_that_a_program_has_written_at_its_stop(host):
     own.layer = {"/cache/dump.rdb"}
     host.agent.take()
     host.wait(1)
-    assert host.turn_over("Inventory")[0]["Remarks"]["LiesIn"] == "docker container pg at /cache"
+    assert host.turn_over("Inventory")[0]["Remarks"]["LiesIn"] == f"docker container {own.container.id[:12]} at /cache"
 
 
 @pytest.mark.parametrize(
@@ -142,6 +142,39 @@ def test_a_standby_saves_the_data_in_a_layer_that_its_next_turn_would_delete(hos
     host.start(COMPOSE, {"Kind": "queued", "WasHere": False, "Images": {"pg": "1"}, "Accepted": accepted})
     host.wait(4)
     assert sum(image.startswith("volstore-kept:pg-") for image in host.docker.images) == number
+    assert inventory(host)["Remarks"]["LiesIn"].startswith("docker image volstore-kept:pg-") is bool(number)
+
+
+def returns_after_a_power_cut(host, files):
+    """The project's container has these files, one look after the other. The next run gets its turn at once."""
+    host.start(COMPOSE)
+    old = host.docker.run("pg", BY_PATH, labels=OF_PROJECT)
+    for old.layer in files:
+        host.wait(12)
+    host.close()
+    old.end("power cut", 255)
+    host.docker.diff_seconds, host.processes = 5, []
+    host.start(COMPOSE, {"WasHere": False, "Images": {"pg": "1"}})
+    host.wait(1)
+
+
+@pytest.mark.parametrize("files", [[{"/tmp/x"}], [{"/db/rows"}, set()]])
+def test_a_start_waits_for_no_layer_in_which_health_has_named_nothing(host, files):
+    returns_after_a_power_cut(host, files)
+    assert ("--force-recreate" in host.command.words, host.docker.images) == (True, {"pg"})
+
+
+@pytest.mark.parametrize("failing", [set(), {"commit"}])
+def test_a_start_never_deletes_data_that_health_has_named(host, failing):
+    host.docker.failing = failing
+    returns_after_a_power_cut(host, [{"/db/rows"}])
+    assert host.starts == 0
+    host.wait(5)
+    if failing:
+        assert (host.starts, "old containers can't be saved" in host.turn_over("Text")[0]) == (0, True)
+    else:
+        (image,) = host.docker.images - {"pg"}
+        assert (host.starts, inventory(host)["Remarks"]["LiesIn"]) == (1, f"docker image {image}")
 
 
 @pytest.mark.parametrize(

@@ -2,30 +2,31 @@
 container, and the data of containers that a part has started through the engine's socket, with the project's label.
 
 Such data refuses a planned move, and never stops the service. The engine may take seconds to compare a layer with its
-image, so this has a task of its own, for which no start and no failover waits.
+image, so this has a task of its own, for which no start and no failover waits. The exception is a start that would
+delete data that health has named: that start first saves the data.
 """
 
 import asyncio
-import contextlib
 import re
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
+from urllib.parse import quote
 
+from volstore.common.private_files import replace_private
 from volstore.hosts.run.containers import placement
 from volstore.hosts.run.containers.engines import Engines, json_in
 from volstore.hosts.run.containers.inspection import Facts
 from volstore.hosts.run.containers.members import Members
-from volstore.hosts.run.service import News, Service
+from volstore.hosts.run.service import NOTES, News, Service
 from volstore.linux.engines import containers, layers
 from volstore.linux.engines.compose import ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL, Project
 from volstore.linux.engines.containers import Container
-from volstore.linux.process.workload import ExitError
 from volstore.protocol.work import IN_LAYER, LONGEST_ITEM
 from volstore.terminal.output import complain
 
 SHORTEST_PAUSE, LONGEST_PAUSE, _IDLE_PER_BUSY = 3.0, 60.0, 20
 """The pause between two looks is so many times as long as a look, within these limits."""
-_DIFF_SECONDS, _SAVE_SECONDS, _AGAIN_SECONDS = 120.0, 3600.0, 10.0
+_DIFF_SECONDS, _SAVE_SECONDS = 120.0, 3600.0
 
 
 def is_accepted(file: str, findings: Collection[str]) -> bool:
@@ -34,6 +35,11 @@ def is_accepted(file: str, findings: Collection[str]) -> bool:
     places = (Path(at) for one in findings if one.startswith(IN_LAYER) for at in re.split(" (?=/)", one)[1:])
     path = Path(file)
     return any(at in (path, path.parent) or (at.parent.name and path.is_relative_to(at)) for at in places)
+
+
+def _mark_of(service: Service) -> Path:
+    """This file exists, also after a boot, while the project's layers have data that health has named."""
+    return NOTES / quote(f"{service.namespace}:{service.volume}.layers", safe=":")
 
 
 class Elsewhere:
@@ -49,6 +55,7 @@ class Elsewhere:
         self._others: dict[Container, Facts] = {}
         """The further containers that have the project's label."""
         self._has_stopped = False
+        self._is_marked: bool | None = None
         self._diffs: dict[Container, str] = {}
         self._files: dict[Container, list[str]] = {}
 
@@ -120,9 +127,22 @@ class Elsewhere:
             finding = f"{IN_LAYER} {' '.join(every)} /"[: LONGEST_ITEM + 1].rpartition(" /")[0]
             text = self._advice(each, file, places[0], is_started=each in started)
             text += f". Further such places: {' '.join(at for at in every if at != places[0])}" * bool(every[1:])
-            lies_in = f"{each.container.engine} container {each.name} at {places[0]}" * self._has_stopped
+            lies_in = f"{each.container.engine} container {each.container.id[:12]} at {places[0]}" * self._has_stopped
             news.in_layer = placement.Verdict(text, would_delete=True, finding=finding, lies_in=lies_in)
+        if self._service.compose is not None and self._files and self._is_marked != bool(news.in_layer):
+            self._mark()
         news.wake()
+
+    def _mark(self) -> None:
+        self._is_marked, mark = bool(self._news.in_layer), _mark_of(self._service)
+        try:
+            if self._is_marked:
+                NOTES.mkdir(mode=0o700, parents=True, exist_ok=True)
+                replace_private(mark, b"")
+            else:
+                mark.unlink(missing_ok=True)
+        except OSError as error:
+            complain(f"Warning: a later start may delete the files in the containers' layers unsaved: {error}")
 
     def _staying_in(self, each: Facts) -> list[str]:
         """Return where a container has a writable local volume, or a folder of the host."""
@@ -153,32 +173,40 @@ class Elsewhere:
         )
 
 
-async def keep_old_layers(service: Service, news: News, engines: Engines) -> None:
-    """A project that returns to this standby gets new containers, but an old layer may have the only copy of some data.
-    So save each such layer as an image. A container that has failed at once has nothing to lose, and a service that
-    keeps failing would leave thousands of images."""
+async def keep_while_waiting(service: Service, news: News, engines: Engines) -> None:
+    """A standby saves its outdated layers at once, so that its next start needn't."""
     await news.until(lambda: news.has_old_layers)
-    while service.compose is not None:
-        with contextlib.suppress(OSError, ValueError):  # Health names a silent engine and an unreadable Compose file.
-            config, parts = [*service.compose.prefix, "config", "--format=json"], service.compose.parts
-            project = news.project or Project(json_in(await engines.run(config))["name"], parts)
-            found = await engines.members(project, "--all")
-            for each in (one for one in found if not (one.exit_code and 0 <= one.finished - one.created < 10)):
-                await _keep_layer(each, engines, news.record.accepted)
-            return
-        await asyncio.sleep(_AGAIN_SECONDS)
+    if failure := await _keep(service, news, engines):
+        complain(f"Warning: {failure}")
 
 
-async def _keep_layer(each: Facts, engines: Engines, accepted: Collection[str]) -> None:
-    engine, id = each.container
-    image = f"volstore-kept:{each.name[:100]}-{id[:12]}"
+async def keep_before_start(service: Service, news: News, engines: Engines) -> str:
+    """Return why the command must not replace the project's containers, or ""."""
+    return await _keep(service, news, engines) if news.has_old_layers and _mark_of(service).exists() else ""
+
+
+async def _keep(service: Service, news: News, engines: Engines) -> str:
+    """Save each layer with data that `up --force-recreate` would delete as an image, which health then names. Returns
+    the failure, or "". The image loses the project's label, so that no container of it is taken for a part."""
+    if service.compose is None or service.compose.verb != "up":
+        return ""
+    config, label = [*service.compose.prefix, "config", "--format=json"], f"--change=LABEL {PROJECT_LABEL}=none"
+    saved = []
     try:
-        files = _data_in(await engines.run([engine, "diff", id], _DIFF_SECONDS), each, 0)
-        if any(not is_accepted(file, accepted) for file in files) and not await engines.image_ids(engine, [image]):
-            await engines.run([engine, "commit", id, image], _SAVE_SECONDS)
-            complain(f"volstore run: the image {image} has the files of {each.name}; remove it once it has no use")
-    except ExitError as error:
-        complain(f"Warning: the files in the layer of {each.name} can't be saved: {error}")
+        project = news.project or Project(json_in(await engines.run(config))["name"], service.compose.parts)
+        for each in (one for one in await engines.members(project, "--all") if not (one.exit_code and one.was_brief)):
+            (engine, id), image = each.container, f"volstore-kept:{each.name[:100]}-{each.started:.0f}"
+            files = _data_in(await engines.run([engine, "diff", id], _DIFF_SECONDS), each, 0)
+            has_data = not all(is_accepted(file, news.record.accepted) for file in files)
+            if has_data and not await engines.image_ids(engine, [image]):
+                await engines.run([engine, "commit", label, id, image], _SAVE_SECONDS)
+                saved.append(image)
+                news.kept = f"{engine} image{'s' * bool(saved[1:])} {', '.join(saved)}"
+                news.wake()
+        _mark_of(service).unlink(missing_ok=True)
+    except (OSError, ValueError) as error:
+        return f"the files in its old containers can't be saved; free disk space, or remove those containers: {error}"
+    return ""
 
 
 def _data_in(diff: str, each: Facts, pid: int) -> list[str]:

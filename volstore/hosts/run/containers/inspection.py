@@ -49,6 +49,12 @@ class Facts(NamedTuple):
         return self.status in ("running", "paused", "restarting")
 
     @property
+    def was_brief(self) -> bool:
+        """Whether the container has ended at once. Such a container is no loss, and a service that keeps failing would
+        leave thousands of those. After a power cut, podman still shows the end of the run before the last start."""
+        return self.started <= 0 or (self.started <= self.finished and 0 <= self.finished - self.created < 10)
+
+    @property
     def is_one_off(self) -> bool:
         """Whether `docker compose run` has made the container."""
         return self.labels.get(ONE_OFF_LABEL) == "True"

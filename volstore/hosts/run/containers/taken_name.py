@@ -12,22 +12,13 @@ from collections.abc import Sequence
 
 from volstore.hosts.run.containers import clients
 from volstore.hosts.run.containers.engines import Engines
-from volstore.hosts.run.containers.inspection import Facts
 from volstore.linux.engines import containers
 from volstore.linux.engines.containers import PODMAN, Container
 from volstore.linux.process.workload import ExitError
 from volstore.terminal.output import complain
 
 START_LABEL = "volstore.start"
-_TRIES, _AGAIN_SECONDS, _BRIEF_SECONDS = 5, 0.5, 10.0
-
-
-def _is_dispensable(each: Facts) -> bool:
-    """Return whether a stopped container is that of an earlier turn, and has ended at once. Such a container is no
-    loss, and a service that keeps failing would leave thousands of those."""
-    # After a power cut, podman still shows the end of the run before the last start.
-    is_brief = each.started <= each.finished and 0 <= each.finished - each.created < _BRIEF_SECONDS
-    return START_LABEL in each.labels and (each.started <= 0 or is_brief)
+_TRIES, _AGAIN_SECONDS = 5, 0.5
 
 
 async def bearer_of(engines: Engines, name: str, *options: str) -> Container | None:
@@ -52,7 +43,7 @@ async def free_name(engines: Engines, command: Sequence[str]) -> str:
                 await engines.ask(engine, "stop", "--time=0", old.id)
             continue
         await asyncio.sleep(_AGAIN_SECONDS if tried else 0)
-        if described and _is_dispensable(described[0]):
+        if described and START_LABEL in described[0].labels and described[0].was_brief:
             with contextlib.suppress(ExitError):  # A container that can't be removed can still be renamed.
                 await engines.ask(engine, "rm", old.id)
                 return name

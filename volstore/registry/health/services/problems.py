@@ -79,9 +79,9 @@ DATA_STRANDED = declare(
     "data-stranded",
     PROBLEM,
     "A service's earlier container has left misplaced data on a host.",
-    "Prune nothing there, and don't move the service back, until you have saved what you need. The engine's command "
-    "volume inspect shows a volume's folder, and export writes a container's files as a tar archive. "
-    "If Compose has replaced that container, look for an image volstore-kept. "
+    "Prune nothing there until you have saved what you need. The engine's command volume inspect shows a volume's "
+    "folder, and cp CONTAINER:PATH DIRECTORY copies files out of a container. For an image, create IMAGE makes such "
+    "a container; afterwards remove the container with rm, and the image with rmi. "
     "Then run `volstore service accept {volume}`.",
 )
 CONTAINER_DISARMED = declare(
@@ -247,8 +247,7 @@ def _of_leftovers(state: State, key: Key, service: Service, now: int) -> Iterato
     name, known = f"the service on volume {label(key)}", declared_service(service)
     # While the container runs, `data-misplaced` names the volume. That problem isn't shown during a maintenance.
     holder = queue.holder_of(state, service.key) if known.desired == RUNNING else None
-    in_use = holder and (holder.node_id, remarks_of(holder).lies_in)
-    if stranded := [each for each in known.stranded if (each.node_id, each.name) != in_use]:
+    if stranded := [each for each in known.stranded if not (holder and each.name in findings_of(holder).misplaced)]:
         places = ", and ".join(f"in the {each.name} on node {node_name(state, each.node_id)}" for each in stranded)
         yield Problem(DATA_STRANDED, f"{name} has left data behind: it lies {places}", stranded[0].node_id, "", *key)
     if disarmed := [each for each in known.disarmed if abs(now - each.since) < _DISARMED_NANOSECONDS]:
