@@ -48,6 +48,9 @@ def test_a_standby_that_lacks_a_bound_file_is_refused_at_the_install_and_later(h
     service.install("docker compose up", on=[b])
     service.type(b, "mv Caddyfile away")
     service.has("standby-differs", "Caddyfile")
+    for refusal in (service.refusal(b), a.run("volstore node drain a").stdout):
+        assert f"{service.directory}/Caddyfile; copy that from another host" in refusal
+    assert (service.runs_on(a), len(service.starts())) == (True, 1)
     service.type(b, "mv away Caddyfile")
     service.is_healthy()
     service.move(b)

@@ -324,7 +324,7 @@ def test_a_standby_that_lacks_a_bound_file_says_so_and_still_takes_over(host):
     host.start("docker run -v /srv/db:/data -v /nonexistent/timezone:/etc/timezone:ro pg", {"Kind": "queued"})
     host.wait(2)
     standing = host.agent.standing
-    assert (standing["Obstacle"], "it lacks /nonexistent/timezone" in standing["Inventory"]["Doubt"]) == ("", True)
+    assert (standing["Obstacle"], "bound file /nonexistent/timezone" in standing["Inventory"]["Doubt"]) == ("", True)
     host.agent.tell(Kind="turn")
     host.wait(2)
     assert (host.starts, host.agent.standing["Inventory"]["Doubt"]) == (1, "")

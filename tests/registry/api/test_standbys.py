@@ -6,6 +6,7 @@ from tests.registry.api.attachments.helpers import OTHER_SECRET, fleet, put, wor
 from tests.registry.api.events.listening import listen
 from tests.registry.api.helpers import JOINING, READS, join, prepare
 from tests.registry.http.guarded import MANAGEMENT, NODE_SECRET, client, waiting, with_token
+from volstore.protocol.work import LACKS_FILE
 
 __all__ = ["fleet"]
 
@@ -58,3 +59,20 @@ async def test_a_move_needs_the_right_to_mount_and_wakes_the_holder_lists_and_st
     told = await holder
     assert (told["Standbys"][0]["State"], told["Attachments"][0]["Claims"][0]["Released"]) == ("waiting", True)
     assert await lists == [("n2", "waiting", "n1"), ("n1", "waiting", "")]
+
+
+async def test_a_move_and_a_drain_are_refused_while_the_standby_lacks_a_bound_file(fleet):
+    await join(fleet, "n1", "n2")
+
+    async def doubts(text):
+        body = {"VolumeID": "of-default", "RunID": "run", "Doubt": text}
+        assert (await put(fleet, "/v1/node/n2/inventory", body, OTHER_SECRET))[0] == 200
+
+    await doubts(f"{LACKS_FILE} /etc/Caddyfile; copy that")
+    for path, body in ((MOVE, {"NodeID": "n2"}), ("/v1/node/n1/drain", {"DrainSpec": {"Deadline": 0}})):
+        status, *_, text = await put(fleet, path, body, MANAGEMENT)
+        assert (status, "/etc/Caddyfile; copy that" in str(text)) == (409, True)
+    assert (await put(fleet, "/v1/node/n1/drain", {"DrainSpec": None}, MANAGEMENT))[0] == 200
+    assert await listed(fleet) == [("n1", "holding", ""), ("n2", "waiting", "n1")]
+    await doubts("its images can't be checked")
+    assert (await put(fleet, MOVE, {"NodeID": "n2"}, MANAGEMENT))[0] == 200
