@@ -58,7 +58,7 @@ def cure_stranded(host, service, path):
     engine, image = re.search(r"(\w+) image ([\w:.-]+)", service.has("data-stranded", "volstore-kept:")).groups()
     made = host.sh(f"{engine} create {image} 2>/dev/null").strip()
     assert made[:12] not in host.sh(f"{engine} ps -aq --filter label=com.docker.compose.project={service.name}")
-    found = host.sh(f"{engine} cp {made}:{path} /root/saved; cat /root/saved")
+    found = host.sh(f"{engine} export {made} | tar xO {path}")
     host.sh(f"{engine} rm {made}; {engine} rmi {image}; volstore service accept {service.name}")
     return found
 
@@ -82,12 +82,14 @@ def test_a_layer_keeps_no_standby_from_taking_over_and_its_old_files_never_come_
         service.has("data-stranded", "volstore-kept:web-")
         service.move(a)
     else:  # As after a boot, a new run gets its turn at once.
-        b.sh(f"systemctl stop {service.unit}")
+        drain = f"/v1/node/{service.rows()['b']['NodeID']}/drain"
+        service.lab.api("PUT", drain, {"DrainSpec": {"Deadline": 0}})
+        until(lambda: not b.sh(f"{engine} ps -q"), "b has stopped the service")
         a.sh(f"systemctl start {service.unit}")
         until(lambda: service.runs_on(a) and len(service.starts()) == 3, "a serves again")
-        b.sh(f"systemctl start {service.unit}")
+        service.lab.api("PUT", drain, {"DrainSpec": None, "MarkEligible": True})
     assert a.sh(f"{engine} exec web sh -c 'ls /rows 2>/dev/null || true' 2>/dev/null") == ""
-    assert cure_stranded(a, service, "/rows") == "500\n"
+    assert cure_stranded(a, service, "rows") == "500\n"
     service.move(b)
     service.is_healthy()
 
@@ -100,9 +102,9 @@ def test_a_store_that_saves_only_when_it_stops_is_named_after_the_trial_move(hos
     service.install("docker compose up")
     service.move(hosts[1])
     id = re.search(r"docker container (\w+) at /db on node a", service.has("data-stranded", " at /db"))[1]
-    assert hosts[0].sh(f"docker cp {id}:/db/dump.rdb - | tar xO") == "500\n"
+    assert hosts[0].sh(f"docker export {id} | tar xO db/dump.rdb") == "500\n"
     service.move(hosts[0])
-    assert cure_stranded(hosts[0], service, "/db/dump.rdb") == "500\n"
+    assert cure_stranded(hosts[0], service, "db/dump.rdb") == "500\n"
 
 
 def test_a_container_that_a_part_has_started_stops_a_move_until_the_owner_accepts_it(hosts, service):

@@ -8,7 +8,7 @@ import pytest
 
 from tests.hosts.run.model_docker import BY_NAME, BY_PATH, COMPOSE, OF_PROJECT, READ_ONLY, id_of
 from volstore.hosts.run.containers import compose
-from volstore.hosts.run.containers.engines import Engines
+from volstore.hosts.run.containers.engines import Engines, json_in
 from volstore.hosts.run.containers.inspection import Facts
 from volstore.hosts.run.containers.running import ServiceContainers
 from volstore.hosts.run.service import News
@@ -193,3 +193,7 @@ async def test_podman_cleans_up_only_the_turns_ended_containers_that_it_would_no
     assert cleaned == []
     await engines.clean_up([Container(PODMAN, id_of(name)) for name in ("ended", "running", "policy", "removed")])
     assert cleaned == [id_of("ended")]
+
+
+def test_json_is_found_behind_the_underlined_notice_of_podman_compose():
+    assert json_in('\x1b[4m>>>> A notice <<<<\n\n\x1b[0m{\n  "name": "shop"\n}\n') == {"name": "shop"}

@@ -132,49 +132,42 @@ def test_a_project_gets_new_containers_only_if_another_host_has_served(host, tol
     assert ("--force-recreate" in host.command.words) is renews
 
 
-@pytest.mark.parametrize(
-    ("file", "accepted", "number"), [("/db/rows", [], 1), ("/db/rows", ["layer /db"], 0), ("/app.pid", [], 0)]
-)
-def test_a_standby_saves_the_data_in_a_layer_that_its_next_turn_would_delete(host, file, accepted, number):
-    old = host.docker.run("pg", BY_PATH, labels=OF_PROJECT)
-    old.layer = {file}
-    old.end("stop")
-    host.start(COMPOSE, {"Kind": "queued", "WasHere": False, "Images": {"pg": "1"}, "Accepted": accepted})
-    host.wait(4)
-    assert sum(image.startswith("volstore-kept:pg-") for image in host.docker.images) == number
-    assert inventory(host)["Remarks"]["LiesIn"].startswith("docker image volstore-kept:pg-") is bool(number)
-
-
-def returns_after_a_power_cut(host, files):
-    """The project's container has these files, one look after the other. The next run gets its turn at once."""
-    host.start(COMPOSE)
+def returns_after_a_power_cut(host, files, kind="turn", accepted=()):
+    """The project's container has these files, one look after the other. Another host serves before the next run."""
+    host.start(COMPOSE, {"Accepted": accepted})
     old = host.docker.run("pg", BY_PATH, labels=OF_PROJECT)
     for old.layer in files:
         host.wait(12)
     host.close()
     old.end("power cut", 255)
-    host.docker.diff_seconds, host.processes = 5, []
-    host.start(COMPOSE, {"WasHere": False, "Images": {"pg": "1"}})
+    host.docker.diff_seconds, host.processes = 100, []
+    host.start(COMPOSE, {"Kind": kind, "WasHere": False, "Images": {"pg": "1"}})
     host.wait(1)
 
 
-@pytest.mark.parametrize("files", [[{"/tmp/x"}], [{"/db/rows"}, set()]])
-def test_a_start_waits_for_no_layer_in_which_health_has_named_nothing(host, files):
-    returns_after_a_power_cut(host, files)
+@pytest.mark.parametrize(
+    ("files", "accepted"), [([{"/tmp/x"}], []), ([{"/db/rows"}, set()], []), ([{"/db/rows"}], ["layer /db"])]
+)
+def test_a_start_waits_for_no_layer_in_which_health_names_nothing(host, files, accepted):
+    returns_after_a_power_cut(host, files, accepted=accepted)
     assert ("--force-recreate" in host.command.words, host.docker.images) == (True, {"pg"})
 
 
-@pytest.mark.parametrize("failing", [set(), {"commit"}])
-def test_a_start_never_deletes_data_that_health_has_named(host, failing):
-    host.docker.failing = failing
+@pytest.mark.parametrize(("kind", "starts"), [("turn", 1), ("queued", 0)])
+def test_data_that_health_has_named_is_saved_as_an_image_that_health_names(host, kind, starts):
+    returns_after_a_power_cut(host, [{"/db/rows"}], kind)
+    (image,) = host.docker.images - {"pg"}
+    assert (host.starts, inventory(host)["Remarks"]["LiesIn"]) == (starts, f"docker image {image}")
+
+
+def test_a_start_fails_until_the_data_is_saved_or_its_container_is_removed(host):
+    host.docker.failing = {"commit"}
     returns_after_a_power_cut(host, [{"/db/rows"}])
-    assert host.starts == 0
-    host.wait(5)
-    if failing:
-        assert (host.starts, "old containers can't be saved" in host.turn_over("Text")[0]) == (0, True)
-    else:
-        (image,) = host.docker.images - {"pg"}
-        assert (host.starts, inventory(host)["Remarks"]["LiesIn"]) == (1, f"docker image {image}")
+    assert (host.starts, "old containers can't be saved" in host.turn_over("Text")[0]) == (0, True)
+    host.docker.remove("pg")
+    host.agent.tell(Turn=1)
+    host.wait(2)
+    assert host.starts == 1
 
 
 @pytest.mark.parametrize(

@@ -2,11 +2,14 @@
 container, and the data of containers that a part has started through the engine's socket, with the project's label.
 
 Such data refuses a planned move, and never stops the service. The engine may take seconds to compare a layer with its
-image, so this has a task of its own, for which no start and no failover waits. The exception is a start that would
-delete data that health has named: that start first saves the data.
+image, so this has a task of its own, for which no start and no failover waits.
+
+A layer is disposable, but data that health has named is never deleted unsaved. A project gets new containers when it
+returns to a host, so that host marks the containers with such data, and saves their layers as images first.
 """
 
 import asyncio
+import json
 import re
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
@@ -14,12 +17,12 @@ from urllib.parse import quote
 
 from volstore.common.private_files import replace_private
 from volstore.hosts.run.containers import placement
-from volstore.hosts.run.containers.engines import Engines, json_in
+from volstore.hosts.run.containers.engines import Engines
 from volstore.hosts.run.containers.inspection import Facts
 from volstore.hosts.run.containers.members import Members
 from volstore.hosts.run.service import NOTES, News, Service
 from volstore.linux.engines import containers, layers
-from volstore.linux.engines.compose import ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL, Project
+from volstore.linux.engines.compose import ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL
 from volstore.linux.engines.containers import Container
 from volstore.protocol.work import IN_LAYER, LONGEST_ITEM
 from volstore.terminal.output import complain
@@ -38,7 +41,7 @@ def is_accepted(file: str, findings: Collection[str]) -> bool:
 
 
 def _mark_of(service: Service) -> Path:
-    """This file exists, also after a boot, while the project's layers have data that health has named."""
+    """This file lists the marked containers, also after a boot."""
     return NOTES / quote(f"{service.namespace}:{service.volume}.layers", safe=":")
 
 
@@ -55,7 +58,7 @@ class Elsewhere:
         self._others: dict[Container, Facts] = {}
         """The further containers that have the project's label."""
         self._has_stopped = False
-        self._is_marked: bool | None = None
+        self._marked: list[Container] | None = None
         self._diffs: dict[Container, str] = {}
         self._files: dict[Container, list[str]] = {}
 
@@ -92,7 +95,7 @@ class Elsewhere:
             diff, each = await self._diff_of(running_one.container), every[running_one.container]
             if running_one.lives:
                 self._diffs[each.container] = diff
-                self._files[each.container] = _data_in(diff, each, running_one.members[0][1])
+                self._files[each.container] = data_in(diff, each, running_one.members[0][1])
 
     def _started(self) -> list[Facts]:
         """Return the project's containers that Compose hasn't made."""
@@ -108,7 +111,7 @@ class Elsewhere:
         as Redis writes only when it stops. Raises OSError."""
         for each in (one for one in self._own() if one.container in self._diffs and not one.is_removed):
             earlier, diff = layers.changes_in(self._diffs[each.container]), await self._diff_of(each.container)
-            self._files[each.container] += [file for file in _data_in(diff, each, 0) if file not in earlier]
+            self._files[each.container] += [file for file in data_in(diff, each) if file not in earlier]
             self._has_stopped = True
             self.tell()
 
@@ -121,7 +124,8 @@ class Elsewhere:
             mounts = [at for at in mounts if not is_accepted(at, news.record.accepted)]
             if places := sorted({*layers.places_of(files), *mounts}):
                 found.append((each, (*files, *places)[0], places))
-        news.in_layer = None
+        # If the images were reported again after another finding, they would outlast the owner's acceptance.
+        news.in_layer, news.kept = None, "" if news.is_settled else news.kept
         if found and news.is_service:
             (each, file, places), every = found[0], sorted({at for *_, some in found for at in some})
             finding = f"{IN_LAYER} {' '.join(every)} /"[: LONGEST_ITEM + 1].rpartition(" /")[0]
@@ -129,20 +133,18 @@ class Elsewhere:
             text += f". Further such places: {' '.join(at for at in every if at != places[0])}" * bool(every[1:])
             lies_in = f"{each.container.engine} container {each.container.id[:12]} at {places[0]}" * self._has_stopped
             news.in_layer = placement.Verdict(text, would_delete=True, finding=finding, lies_in=lies_in)
-        if self._service.compose is not None and self._files and self._is_marked != bool(news.in_layer):
-            self._mark()
+        marked = [each.container for each, *_ in found if each not in started]
+        if news.project and self._files and self._marked != marked:
+            self._marked, mark = marked, _mark_of(self._service)
+            try:
+                if marked:
+                    NOTES.mkdir(mode=0o700, parents=True, exist_ok=True)
+                    replace_private(mark, json.dumps(marked).encode())
+                else:
+                    mark.unlink(missing_ok=True)
+            except OSError as error:
+                complain(f"Warning: a later start may delete the files in the containers' layers unsaved: {error}")
         news.wake()
-
-    def _mark(self) -> None:
-        self._is_marked, mark = bool(self._news.in_layer), _mark_of(self._service)
-        try:
-            if self._is_marked:
-                NOTES.mkdir(mode=0o700, parents=True, exist_ok=True)
-                replace_private(mark, b"")
-            else:
-                mark.unlink(missing_ok=True)
-        except OSError as error:
-            complain(f"Warning: a later start may delete the files in the containers' layers unsaved: {error}")
 
     def _staying_in(self, each: Facts) -> list[str]:
         """Return where a container has a writable local volume, or a folder of the host."""
@@ -176,40 +178,31 @@ class Elsewhere:
 async def keep_while_waiting(service: Service, news: News, engines: Engines) -> None:
     """A standby saves its outdated layers at once, so that its next start needn't."""
     await news.until(lambda: news.has_old_layers)
-    if failure := await _keep(service, news, engines):
+    if failure := await keep_old_layers(service, news, engines):
         complain(f"Warning: {failure}")
 
 
-async def keep_before_start(service: Service, news: News, engines: Engines) -> str:
-    """Return why the command must not replace the project's containers, or ""."""
-    return await _keep(service, news, engines) if news.has_old_layers and _mark_of(service).exists() else ""
-
-
-async def _keep(service: Service, news: News, engines: Engines) -> str:
-    """Save each layer with data that `up --force-recreate` would delete as an image, which health then names. Returns
-    the failure, or "". The image loses the project's label, so that no container of it is taken for a part."""
-    if service.compose is None or service.compose.verb != "up":
-        return ""
-    config, label = [*service.compose.prefix, "config", "--format=json"], f"--change=LABEL {PROJECT_LABEL}=none"
-    saved = []
+async def keep_old_layers(service: Service, news: News, engines: Engines) -> str:
+    """Save the marked layers if they are outdated, and return the failure, or "". An image loses the project's label,
+    so that no container of it is taken for a part."""
+    mark, saved, label = _mark_of(service), [], f"--change=LABEL {PROJECT_LABEL}=none"
     try:
-        project = news.project or Project(json_in(await engines.run(config))["name"], service.compose.parts)
-        for each in (one for one in await engines.members(project, "--all") if not (one.exit_code and one.was_brief)):
-            (engine, id), image = each.container, f"volstore-kept:{each.name[:100]}-{each.started:.0f}"
-            files = _data_in(await engines.run([engine, "diff", id], _DIFF_SECONDS), each, 0)
-            has_data = not all(is_accepted(file, news.record.accepted) for file in files)
-            if has_data and not await engines.image_ids(engine, [image]):
-                await engines.run([engine, "commit", label, id, image], _SAVE_SECONDS)
-                saved.append(image)
-                news.kept = f"{engine} image{'s' * bool(saved[1:])} {', '.join(saved)}"
-                news.wake()
-        _mark_of(service).unlink(missing_ok=True)
-    except (OSError, ValueError) as error:
+        marked = json.loads(mark.read_bytes()) if news.has_old_layers and mark.exists() else []
+        found = await engines.inspect([Container(*one) for one in marked])
+        for each in (one for one in found if not (one.exit_code and one.was_brief)):
+            saved.append(image := f"volstore-kept:{each.name[:100]}-{each.started:.0f}")
+            if not await engines.image_ids(engine := each.container.engine, [image]):
+                await engines.run([engine, "commit", label, each.container.id, image], _SAVE_SECONDS)
+            news.kept = f"{engine} image{'s' * bool(saved[1:])} {', '.join(saved)}"
+            news.wake()
+        if marked:
+            mark.unlink()
+    except OSError as error:
         return f"the files in its old containers can't be saved; free disk space, or remove those containers: {error}"
     return ""
 
 
-def _data_in(diff: str, each: Facts, pid: int) -> list[str]:
+def data_in(diff: str, each: Facts, pid: int = 0) -> list[str]:
     """Return the files with data in a container's layer. `pid` is one of its processes, or 0 if it has stopped."""
     files = layers.files_in(diff, [mount["Destination"] for mount in each.mounts], pid, each.created)
     return [file for file in files if not placement.is_scratch(file)]

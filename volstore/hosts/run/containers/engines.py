@@ -29,7 +29,7 @@ _COMPOSE_OPTIONS = {"--file": "config_files", "--env-file": "environment_file", 
 
 def json_in(text: str) -> Any:
     """Return the JSON value in a program's output, which may also have lines with warnings. Raises ValueError."""
-    start = re.search(r"^[\[{]", text, re.MULTILINE)
+    start = re.search(r"(?:^|(?<=^\x1b\[0m))[\[{]", text, re.MULTILINE)  # `podman compose` underlines its notice.
     return json.JSONDecoder().raw_decode(text, start.start() if start else 0)[0]
 
 

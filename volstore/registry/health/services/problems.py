@@ -80,8 +80,8 @@ DATA_STRANDED = declare(
     PROBLEM,
     "A service's earlier container has left misplaced data on a host.",
     "Prune nothing there until you have saved what you need. The engine's command volume inspect shows a volume's "
-    "folder, and cp CONTAINER:PATH DIRECTORY copies files out of a container. For an image, create IMAGE makes such "
-    "a container; afterwards remove the container with rm, and the image with rmi. "
+    "folder, and export writes a container's files as a tar archive. For an image, create IMAGE makes such a "
+    "container; afterwards remove the container with rm, and the image with rmi. "
     "Then run `volstore service accept {volume}`.",
 )
 CONTAINER_DISARMED = declare(
