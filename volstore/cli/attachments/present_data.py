@@ -21,6 +21,7 @@ from volstore.hosts.layout.declarations import BIND, MEMORY, Mount, Part
 from volstore.hosts.layout.former import ON_VOLUME, UNREADABLE, Former, Transfer
 from volstore.hosts.layout.rules import Flaw, Layout
 from volstore.hosts.run.containers import images
+from volstore.hosts.run.containers.elsewhere import data_in
 from volstore.hosts.run.containers.inspection import Facts, facts_in
 from volstore.hosts.run.containers.placement import is_scratch
 from volstore.hosts.run.containers.taken_name import START_LABEL
@@ -317,13 +318,10 @@ class Application:
     def _halt(self, verb: str, each: Facts) -> None:
         """Stop or pause a container. Raises Failed if its stop has written data that no copy would bring along."""
         id, is_checked = each.container.id, self._is_new and not each.is_removed
-        earlier = layers.changes_in(self._ask("diff", id)) if is_checked else {}
+        earlier = self._ask("diff", id) if is_checked else ""
         self._ask(verb, id)
-        files = (
-            layers.files_in(self._ask("diff", id), [one["Destination"] for one in each.mounts]) if is_checked else []
-        )
+        fresh = data_in(self._ask("diff", id), each, earlier=earlier) if is_checked else []
         part = next(part for part, one in self.containers if one == each)
-        fresh = [file for file in files if file not in earlier and not is_scratch(file)]
         for place in layers.places_of(former.without_mount(part, fresh)):
             what, cure, *_ = self._unmounted(part, each, place)
             raise Failed(f"Error: the service isn't installed, because after its stop {what}. Cure: {cure}")

@@ -29,7 +29,7 @@ def engines_of(command, answer):
 
 
 def answering(text):
-    async def answer(words):
+    async def answer(words, *_):
         return text
 
     return answer
@@ -111,7 +111,7 @@ async def test_only_the_commands_engine_is_asked_and_never_a_stopped_docker(host
 async def test_each_engine_is_asked_about_its_own_containers(host):
     host.programs.add(PODMAN)
     some = [Container(engine, host.docker.run(engine).container.id) for engine in (DOCKER, PODMAN)]
-    found = await engines_of("mydb", lambda words: host.docker.answer(words[1:], 0)).inspect(some)
+    found = await engines_of("mydb", lambda words, *_: host.docker.answer(words[1:], 0)).inspect(some)
     assert sorted(each.container for each in found) == some
 
 
@@ -120,7 +120,7 @@ async def test_the_members_of_a_project_come_oldest_first_and_are_unknown_withou
         host.docker.run(value, labels=OF_PROJECT | {label: value})
     host.docker.run("new", labels=OF_PROJECT)
     host.docker.run("old", labels=OF_PROJECT).created -= 1
-    engines, project = engines_of("mydb", lambda words: host.docker.answer(words[1:], 0)), Project("shop", ("pg",))
+    engines, project = engines_of("mydb", lambda words, *_: host.docker.answer(words[1:], 0)), Project("shop", ("pg",))
     assert [each.name for each in await engines.members(project)] == ["old", "new"]
     host.docker.daemon = None
     with pytest.raises(OSError, match="docker doesn't run"):
@@ -166,7 +166,7 @@ async def test_a_container_may_lack_all_optional_fields(host):
     shown["Config"], shown["State"]["Health"] = {"Image": "pg", "Cmd": ["serve"]}, None
     image = {"Config": {"Volumes": {"/data": {}}}, "RootFS": {"Layers": []}, "Created": shown["Created"]}
 
-    async def answer(words):
+    async def answer(words, *_):
         return json.dumps([image if "image" in words else shown])
 
     (facts,) = await engines_of("mydb", answer).inspect([Container(DOCKER, shown["Id"])])

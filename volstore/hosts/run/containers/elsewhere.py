@@ -102,16 +102,14 @@ class Elsewhere:
         return [each for each in self._others.values() if ONE_OFF_LABEL not in each.labels]
 
     async def _diff_of(self, container: Container) -> str:
-        if not self._engines.is_there(container.engine):
-            raise OSError(f"{container.engine} doesn't run")
-        return await self._engines.run([container.engine, "diff", container.id], _DIFF_SECONDS)
+        return await self._engines.ask(container.engine, "diff", container.id, seconds=_DIFF_SECONDS)
 
     async def look_after_stop(self) -> None:
         """Name what a planned move leaves behind after all: files of the last seconds, and those that a program such
         as Redis writes only when it stops. Raises OSError."""
         for each in (one for one in self._own() if one.container in self._diffs and not one.is_removed):
-            earlier, diff = layers.changes_in(self._diffs[each.container]), await self._diff_of(each.container)
-            self._files[each.container] += [file for file in data_in(diff, each) if file not in earlier]
+            diff = await self._diff_of(each.container)
+            self._files[each.container] += data_in(diff, each, earlier=self._diffs[each.container])
             self._has_stopped = True
             self.tell()
 
@@ -202,7 +200,8 @@ async def keep_old_layers(service: Service, news: News, engines: Engines) -> str
     return ""
 
 
-def data_in(diff: str, each: Facts, pid: int = 0) -> list[str]:
-    """Return the files with data in a container's layer. `pid` is one of its processes, or 0 if it has stopped."""
+def data_in(diff: str, each: Facts, pid: int = 0, earlier: str = "") -> list[str]:
+    """Return the files with data in a container's layer, apart from those in an `earlier` diff. `pid` is one of its
+    processes, or 0 if it has stopped."""
     files = layers.files_in(diff, [mount["Destination"] for mount in each.mounts], pid, each.created)
-    return [file for file in files if not placement.is_scratch(file)]
+    return [file for file in sorted({*files} - layers.changes_in(earlier).keys()) if not placement.is_scratch(file)]

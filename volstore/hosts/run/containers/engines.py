@@ -51,14 +51,13 @@ class Engines:
         return list(filter(self.is_there, [self.own] if self.own else [DOCKER, PODMAN]))
 
     async def run(self, command: Sequence[str], seconds: float = ASK_SECONDS) -> str:
-        service = self._service
-        variables = service.variables({volume: path or "/nonexistent" for volume, path in service.paths.items()})
-        return await self._children.output_of(command, seconds, variables=variables, user=service.user)
+        variables, user = self._service.variables(), self._service.user
+        return await self._children.output_of(command, seconds, variables=variables, user=user)
 
-    async def ask(self, engine: str, *words: str) -> str:
+    async def ask(self, engine: str, *words: str, seconds: float = ASK_SECONDS) -> str:
         if not self.is_there(engine):
             raise OSError(f"{engine} doesn't run")
-        return await self.run([engine, *words])
+        return await self.run([engine, *words], seconds)
 
     async def inspect(self, some: Collection[Container]) -> list[Facts]:
         """Describe containers, oldest first. Those that are gone or wrecked are left out."""
