@@ -153,6 +153,7 @@ def test_an_image_without_a_volume_is_caught_by_its_layer_and_keeps_its_files(ho
     assert "/data/starts in its own layer" in service.refused(run)
     service.install(run, on=[b])
     first = a.sh("docker exec db sh -c 'echo 500 > /data/rows'; docker ps -q").strip()
+    a.sh("docker exec db sleep 10")  # A container that has ended sooner is removed.
     a.sh(f"volstore service accept {service.name}")
     service.move(b)
     service.move(a)
