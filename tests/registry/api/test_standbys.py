@@ -6,7 +6,7 @@ from tests.registry.api.attachments.helpers import OTHER_SECRET, fleet, put, wor
 from tests.registry.api.events.listening import listen
 from tests.registry.api.helpers import JOINING, READS, join, prepare
 from tests.registry.http.guarded import MANAGEMENT, NODE_SECRET, client, waiting, with_token
-from volstore.protocol.work import LACKS_FILE
+from volstore.protocol.phrases import LACKS_FILE
 
 __all__ = ["fleet"]
 

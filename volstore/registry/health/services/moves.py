@@ -4,7 +4,7 @@ That lack is no obstacle in the queue, because the service may be able to do wit
 better than none when the holder is dead.
 """
 
-from volstore.protocol.work import LACKS_FILE
+from volstore.protocol.phrases import LACKS_FILE
 from volstore.registry.core.nodes.commands import UpdateDrain
 from volstore.registry.core.nodes.naming import node_name
 from volstore.registry.core.rules import Refusal
